@@ -191,7 +191,10 @@ impl Coordinator {
     }
 
     /// Reads the catalog's current settings and versions. There are none before the bootstrap.
-    pub(crate) async fn read_meta(&self, deadline: Instant) -> Result<Option<Box<Meta>>, Error> {
+    ///
+    /// # Errors
+    /// If the catalog cannot be read.
+    pub async fn read_meta(&self, deadline: Instant) -> Result<Option<Box<Meta>>, Error> {
         match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().next() {
             Some(CatalogRow::Meta(meta)) => Ok(Some(meta)),
             _ => Ok(None),

@@ -65,6 +65,14 @@ impl GroupDirectory {
         }
     }
 
+    /// The running replicas on this node.
+    pub fn all_running(&self) -> impl Iterator<Item = (GroupId, Arc<Group>)> + use<> {
+        self.replicas().into_iter().filter_map(|(id, replica)| match replica {
+            Replica::Running(group) => Some((id, group)),
+            Replica::Stopped(_) | Replica::Starting => None,
+        })
+    }
+
     /// The local replica of `group`, in any state.
     pub fn replica(&self, group: GroupId) -> Option<Replica> {
         self.local.read().get(&group).cloned()

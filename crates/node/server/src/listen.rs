@@ -8,39 +8,27 @@ use tokio::net::TcpListener;
 
 /// A failure to bind a port.
 #[derive(Debug, thiserror::Error)]
-pub enum ListenError {
-    /// Another process is using the port.
-    #[error(
-        "cannot listen on {address} ({setting}): the port is in use by another process; stop it or choose another port{}",
-        if .setting.starts_with("node.") { " (--listen moves both ports)" } else { "" }
-    )]
-    InUse {
-        /// The address.
-        address: SocketAddr,
-        /// The setting that holds the address.
-        setting: &'static str,
-    },
-    /// The address does not belong to this machine.
-    #[error(
-        "cannot listen on {address} ({setting}): this machine has no such address; use a local address, or 0.0.0.0 for \
-         all interfaces"
-    )]
-    NotOurs {
-        /// The address.
-        address: SocketAddr,
-        /// The setting that holds the address.
-        setting: &'static str,
-    },
-    /// Binding failed for another reason.
-    #[error("cannot listen on {address} ({setting}): {source}")]
-    Io {
-        /// The address.
-        address: SocketAddr,
-        /// The setting that holds the address.
-        setting: &'static str,
-        /// The operating system's error.
-        source: io::Error,
-    },
+#[error("cannot listen on {address} ({setting}): {}", self.explain())]
+pub struct ListenError {
+    pub(crate) address: SocketAddr,
+    /// The setting that holds the address.
+    pub(crate) setting: &'static str,
+    pub(crate) cause: io::Error,
+}
+
+impl ListenError {
+    fn explain(&self) -> String {
+        match self.cause.kind() {
+            io::ErrorKind::AddrInUse => {
+                let hint = if self.setting.starts_with("node.") { " (--listen moves both ports)" } else { "" };
+                format!("the port is in use by another process; stop it or choose another port{hint}")
+            }
+            io::ErrorKind::AddrNotAvailable => {
+                "this machine has no such address; use a local address, or 0.0.0.0 for all interfaces".to_owned()
+            }
+            _ => self.cause.to_string(),
+        }
+    }
 }
 
 /// Opens a port. `setting` is the path of the setting that holds `address`.
@@ -48,11 +36,7 @@ pub enum ListenError {
 /// # Errors
 /// If the port is in use, the address is not local, or binding fails for another reason.
 pub async fn listen(setting: &'static str, address: SocketAddr) -> Result<TcpListener, ListenError> {
-    TcpListener::bind(address).await.map_err(|source| match source.kind() {
-        io::ErrorKind::AddrInUse => ListenError::InUse { address, setting },
-        io::ErrorKind::AddrNotAvailable => ListenError::NotOurs { address, setting },
-        _ => ListenError::Io { address, setting, source },
-    })
+    TcpListener::bind(address).await.map_err(|cause| ListenError { address, setting, cause })
 }
 
 /// A source of incoming connections.
@@ -72,7 +56,7 @@ pub async fn listen_for_nodes(setting: &'static str, address: SocketAddr) -> Res
         None => listen(setting, address).await.map(Incoming::Tcp),
         Some(network) => {
             let incoming = network.listen(address).await;
-            incoming.map(Incoming::Simulated).map_err(|source| ListenError::Io { address, setting, source })
+            incoming.map(Incoming::Simulated).map_err(|cause| ListenError { address, setting, cause })
         }
     }
 }
@@ -93,11 +77,11 @@ mod tests {
         let taken = listen("node.admin_listen", "127.0.0.1:0".parse().unwrap()).await.unwrap();
         let address = taken.local_addr().unwrap();
         let error = listen("node.grpc_listen", address).await.unwrap_err();
-        std::assert_matches!(error, ListenError::InUse { .. });
         let text = error.to_string();
+        assert!(text.contains("the port is in use"), "{text}");
         assert!(text.contains(&address.to_string()) && text.contains("node.grpc_listen"), "{text}");
         // 192.0.2.0/24 is set aside for documentation.
         let error = listen("node.grpc_listen", "192.0.2.1:0".parse().unwrap()).await.unwrap_err();
-        std::assert_matches!(error, ListenError::NotOurs { .. });
+        assert!(error.to_string().contains("this machine has no such address"), "{error}");
     }
 }

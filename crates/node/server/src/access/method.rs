@@ -1,6 +1,6 @@
 //! Admits a gRPC call by its headers: applies the method's rule, names the actor, and ends a revoked stream.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 
 use drover_front::{Connection, Operation, Privilege, Session};
@@ -74,6 +74,12 @@ pub fn command_name(path: &str) -> Option<&'static str> {
         unary.filter_map(|(path, _)| Some((*path, path.rsplit_once('/')?.1))).collect()
     });
     COMMANDS.iter().find(|(known, _)| *known == path).map(|(_, name)| *name)
+}
+
+/// The full names of the services that a running node offers to clients.
+pub fn client_services() -> impl Iterator<Item = &'static str> {
+    let services: BTreeSet<_> = RULES.iter().filter_map(|(path, _)| path.split('/').nth(1)).collect();
+    services.into_iter().filter(|name| !matches!(name.strip_prefix("drover.v1."), None | Some("Init" | "Internal")))
 }
 
 /// Refuses the method at `path` while the node waits for its cluster version, unless it is needed to end the wait.

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use axum::Extension;
+use axum::extract::FromRequestParts;
+use axum::extract::rejection::ExtensionRejection;
 use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use bytes::Bytes;
 use drover_coordinator::Coordinator;
 use drover_front::Session;
@@ -26,6 +30,14 @@ pub struct Call {
     pub request_id: Bytes,
     /// Whether the origin checks allow keys. Grants still apply.
     pub may_reach_keys: bool,
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Call {
+    type Rejection = ExtensionRejection;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Self::Rejection> {
+        Extension::from_request_parts(parts, state).await.map(|Extension(call)| call)
+    }
 }
 
 impl Call {

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use axum::{Extension, Json};
-use drover_catalog::{Catalog, CatalogCommandKind, CatalogRow, CompatNode, CompatState};
+use axum::Json;
+use drover_catalog::{Catalog, CatalogCommandKind, CatalogRow, CompatOutcome};
 use drover_report::json::version;
 use drover_types::{Error, GroupId};
 use drover_wire::CatalogPart;
@@ -14,6 +14,7 @@ use utoipa::ToSchema;
 
 use super::call::Call;
 use super::error::{ApiError, Reply};
+use crate::services::compat_response;
 use crate::status::NodeView;
 
 /// Outlasts an election, but answers before the usual ten seconds of an HTTP client.
@@ -56,24 +57,9 @@ impl From<v1::CompatResponse> for CompatVersion {
     }
 }
 
-impl From<CompatState> for CompatVersion {
-    fn from(state: CompatState) -> Self {
-        let node = |node: CompatNode| NodeVersion {
-            node_id: node.node.0,
-            version: node.version.map(|version| version.to_string()),
-            live: node.live,
-        };
-        Self {
-            cluster_compat_version: state.cluster_version.map(|version| version.to_string()),
-            frozen_cluster_compat_version: state.freeze.map(|freeze| freeze.version.to_string()),
-            nodes: state.nodes.into_iter().map(node).collect(),
-        }
-    }
-}
-
 /// Get the cluster version and each node's version
 #[utoipa::path(get, path = "/_cluster_compat_version", responses((status = OK, body = CompatVersion)))]
-pub(super) async fn get_compat(Extension(call): Extension<Call>) -> Reply<CompatVersion> {
+pub(super) async fn get_compat(call: Call) -> Reply<CompatVersion> {
     // A read must not get the recorded reply to an earlier one.
     let call = Call { request_id: rand::random::<[u8; 16]>().to_vec().into(), ..call };
     respond(&call, execute(&call, CatalogCommandKind::ReadCompat).await.map_err(Error::for_read))
@@ -83,7 +69,7 @@ pub(super) async fn get_compat(Extension(call): Extension<Call>) -> Reply<Compat
 ///
 /// Succeeds if the version is frozen already.
 #[utoipa::path(post, path = "/_cluster_compat_version/freeze", responses((status = OK, body = CompatVersion)))]
-pub(super) async fn freeze(Extension(call): Extension<Call>) -> Reply<CompatVersion> {
+pub(super) async fn freeze(call: Call) -> Reply<CompatVersion> {
     respond(&call, execute(&call, CatalogCommandKind::Freeze).await)
 }
 
@@ -91,7 +77,7 @@ pub(super) async fn freeze(Extension(call): Extension<Call>) -> Reply<CompatVers
 ///
 /// Succeeds if the version is not frozen.
 #[utoipa::path(post, path = "/_cluster_compat_version/unfreeze", responses((status = OK, body = CompatVersion)))]
-pub(super) async fn unfreeze(Extension(call): Extension<Call>) -> Reply<CompatVersion> {
+pub(super) async fn unfreeze(call: Call) -> Reply<CompatVersion> {
     respond(&call, execute(&call, CatalogCommandKind::Unfreeze).await)
 }
 
@@ -120,7 +106,8 @@ impl LastKnown {
     fn get(&self, view: &NodeView) -> Option<CompatVersion> {
         match self.0.lock().clone() {
             Some((revision, state)) if revision >= local(view, Catalog::revision) => Some(state),
-            _ => local(view, Catalog::compat)?.map(Into::into),
+            _ => local(view, Catalog::compat)?
+                .map(|state| compat_response(CompatOutcome::Read, &state, Vec::new()).into()),
         }
     }
 

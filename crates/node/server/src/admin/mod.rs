@@ -81,7 +81,7 @@ impl AdminServer {
     pub async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
         const SETTING: &str = "node.admin_listen";
         let listener = listen(SETTING, address).await?;
-        let address = listener.local_addr().map_err(|source| ListenError::Io { address, setting: SETTING, source })?;
+        let address = listener.local_addr().map_err(|cause| ListenError { address, setting: SETTING, cause })?;
         Ok(Self { listener, address, tls: Arc::default(), api: None })
     }
 

@@ -4,20 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use super::FORCED_EXIT_STATUS;
-
-/// Graceful shutdown. The node implements it.
-pub trait Drain: Send + Sync {
-    /// Transfers leadership, refuses new requests and finishes those in flight. Called once; the future is dropped when
-    /// the drain times out.
-    fn drain(&self) -> BoxFuture<'_, ()>;
-}
 
 /// How a node stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,8 +88,8 @@ impl Shutdown {
         async move { at_least(requests, 1).await }
     }
 
-    /// Waits for a stop request, drains the node and returns the outcome. `failure` completes on a fatal error.
-    pub async fn run<E>(self, node: &dyn Drain, failure: impl Future<Output = E>) -> Ended<E> {
+    /// Waits for a stop request, runs `drain` and returns the outcome. `failure` completes on a fatal error.
+    pub async fn run<E>(self, drain: impl Future<Output = ()>, failure: impl Future<Output = E>) -> Ended<E> {
         let mut failure = pin!(failure);
         tokio::select! {
             biased;
@@ -108,7 +100,7 @@ impl Shutdown {
         tokio::select! {
             biased;
             () = at_least(self.requests.clone(), 2) => Ended::Forced,
-            () = node.drain() => Ended::Drained,
+            () = drain => Ended::Drained,
             error = &mut failure => Ended::Failed(error),
             () = tokio::time::sleep(self.drain_timeout) => {
                 tracing::warn!("drain timed out; aborting unfinished requests");
@@ -133,23 +125,6 @@ mod tests {
 
     use super::*;
 
-    struct Quick;
-
-    impl Drain for Quick {
-        fn drain(&self) -> BoxFuture<'_, ()> {
-            async {}.boxed()
-        }
-    }
-
-    struct Stuck(ShutdownTrigger, u32);
-
-    impl Drain for Stuck {
-        fn drain(&self) -> BoxFuture<'_, ()> {
-            (0..self.1).for_each(|_| self.0.request());
-            pending().boxed()
-        }
-    }
-
     const LONG: Duration = Duration::from_secs(3600);
 
     #[tokio::test]
@@ -157,14 +132,14 @@ mod tests {
         let shutdown = Shutdown::new(LONG);
         shutdown.trigger().request();
         shutdown.requested().await;
-        assert_eq!(shutdown.run(&Quick, pending::<()>()).await, Ended::Drained);
+        assert_eq!(shutdown.run(async {}, pending::<()>()).await, Ended::Drained);
     }
 
     #[tokio::test]
     async fn nothing_drains_without_a_stop_request() {
         let shutdown = Shutdown::new(LONG);
         assert!(shutdown.requested().now_or_never().is_none());
-        assert_eq!(shutdown.run(&Quick, pending::<()>()).now_or_never(), None);
+        assert_eq!(shutdown.run(async {}, pending::<()>()).now_or_never(), None);
     }
 
     #[tokio::test]
@@ -172,27 +147,29 @@ mod tests {
         let shutdown = Shutdown::new(LONG);
         let trigger = shutdown.trigger();
         trigger.request();
-        assert_eq!(shutdown.run(&Stuck(trigger, 1), pending::<()>()).await, Ended::Forced);
+        let stuck = async {
+            trigger.request();
+            pending().await
+        };
+        assert_eq!(shutdown.run(stuck, pending::<()>()).await, Ended::Forced);
     }
 
     #[tokio::test]
     async fn a_stuck_drain_times_out() {
         let shutdown = Shutdown::new(Duration::from_millis(1));
-        let trigger = shutdown.trigger();
-        trigger.request();
-        assert_eq!(shutdown.run(&Stuck(trigger, 0), pending::<()>()).await, Ended::TimedOut);
+        shutdown.trigger().request();
+        assert_eq!(shutdown.run(pending(), pending::<()>()).await, Ended::TimedOut);
     }
 
     #[tokio::test]
     async fn a_node_that_fails_ends_with_its_error_while_running_and_while_draining() {
-        assert_eq!(Shutdown::new(LONG).run(&Quick, async { 7 }).await, Ended::Failed(7));
+        assert_eq!(Shutdown::new(LONG).run(async {}, async { 7 }).await, Ended::Failed(7));
         let shutdown = Shutdown::new(LONG);
-        let trigger = shutdown.trigger();
-        trigger.request();
+        shutdown.trigger().request();
         let failure = async {
             tokio::task::yield_now().await;
             8
         };
-        assert_eq!(shutdown.run(&Stuck(trigger, 0), failure).await, Ended::Failed(8));
+        assert_eq!(shutdown.run(pending(), failure).await, Ended::Failed(8));
     }
 }

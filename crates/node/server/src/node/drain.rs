@@ -11,14 +11,12 @@ use drover_transport::PeerPool;
 use drover_types::NodeId;
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
 use super::health::set_health;
 use super::peers::PeerService;
 use super::replicas::{Replicas, Successors};
-use crate::lifecycle::Drain;
 use crate::services::balance::read_policy;
 use crate::status::Nodes;
 
@@ -74,32 +72,29 @@ impl Node {
         };
         zones.iter().map(in_zone).collect()
     }
-}
 
-impl Drain for Node {
-    fn drain(&self) -> BoxFuture<'_, ()> {
-        async move {
-            self.leaving.cancel();
-            set_health(&self.health, false).await;
-            join_all(self.listeners.iter().map(Listener::drain)).await;
-            let (drained, zones) = tokio::join!(self.drained_nodes(), self.preferred_nodes());
-            // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
-            let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
-            let (preferred, zones_end) = (&staying - &drained, Instant::now() + ZONES_TIMEOUT);
-            for zone in zones {
-                let Some(left) = zones_end.checked_duration_since(Instant::now()) else { break };
-                self.replicas.transfer_leadership(Successors::Staying(&(&preferred & &zone)), left).await;
-            }
-            if !drained.is_empty() {
-                self.replicas.transfer_leadership(Successors::Staying(&preferred), TRANSFER_TIMEOUT).await;
-            }
-            let staying = Successors::Staying(&staying);
-            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
-            self.front.drain().await;
-            // Transfer again: a peer unaware of this shutdown may have transferred leadership here in the meantime.
-            self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
-            self.service.idle().await;
+    /// Transfers leadership, refuses new requests and finishes those in flight. The future is dropped when the drain
+    /// times out.
+    pub async fn drain(&self) {
+        self.leaving.cancel();
+        set_health(&self.health, false).await;
+        join_all(self.listeners.iter().map(Listener::drain)).await;
+        let (drained, zones) = tokio::join!(self.drained_nodes(), self.preferred_nodes());
+        // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
+        let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
+        let (preferred, zones_end) = (&staying - &drained, Instant::now() + ZONES_TIMEOUT);
+        for zone in zones {
+            let Some(left) = zones_end.checked_duration_since(Instant::now()) else { break };
+            self.replicas.transfer_leadership(Successors::Staying(&(&preferred & &zone)), left).await;
         }
-        .boxed()
+        if !drained.is_empty() {
+            self.replicas.transfer_leadership(Successors::Staying(&preferred), TRANSFER_TIMEOUT).await;
+        }
+        let staying = Successors::Staying(&staying);
+        self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
+        self.front.drain().await;
+        // Transfer again: a peer unaware of this shutdown may have transferred leadership here in the meantime.
+        self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
+        self.service.idle().await;
     }
 }

@@ -6,6 +6,7 @@ use drover_datadir::{DataDir, DataDirError};
 use drover_raftlog::{LogError, NodeLog};
 use drover_transport::{IdentityError, PeerPool};
 use drover_types::StoreId;
+use tokio::task::JoinHandle;
 
 use super::reversion::Reversion;
 use crate::listen::ListenError;
@@ -31,9 +32,6 @@ pub enum NodeError {
     /// The `peers` file cannot be read.
     #[error("cannot use the peers file: {0}")]
     Peers(#[from] IdentityError),
-    /// An address is invalid, or the gRPC server failed.
-    #[error("the gRPC server failed: {0}")]
-    Grpc(#[from] tonic::transport::Error),
     /// A system call failed.
     #[error("{what}: {source}")]
     Io {
@@ -68,6 +66,10 @@ pub enum Resume {
 }
 
 impl NodeError {
+    pub(crate) fn io(what: &'static str) -> impl Fn(std::io::Error) -> Self + Copy {
+        move |source| Self::Io { what, source }
+    }
+
     /// Whether this is [`NodeError::Restart`].
     pub fn wants_restart(&self) -> bool {
         matches!(self, Self::Restart { .. })
@@ -78,30 +80,17 @@ impl NodeError {
 /// frozen at too old a version.
 #[expect(clippy::too_many_arguments, reason = "one for each source of a fatal error")]
 pub(super) async fn fail(
-    server: tokio::task::JoinHandle<()>,
+    server: JoinHandle<()>,
     log: &NodeLog,
-    announced: tokio::task::JoinHandle<Option<drover_types::Error>>,
-    opening: tokio::task::JoinHandle<Option<NodeError>>,
+    announced: JoinHandle<Option<NodeError>>,
+    opening: JoinHandle<Option<NodeError>>,
     mut replaced: tokio::sync::watch::Receiver<Option<drover_types::Error>>,
     reversion: Reversion,
     data: &DataDir,
     peers: &PeerPool,
 ) -> NodeError {
-    let refused = async {
-        match announced.await {
-            Ok(Some(error)) => NodeError::Refused(error),
-            // The node is being stopped.
-            Ok(None) => std::future::pending().await,
-            Err(error) => NodeError::Failed(format!("the node's heartbeat task failed: {error}")),
-        }
-    };
-    let frozen = async {
-        match opening.await {
-            Ok(Some(error)) => error,
-            Ok(None) => std::future::pending().await,
-            Err(error) => NodeError::Failed(format!("opening the node's ports failed: {error}")),
-        }
-    };
+    let refused = error_of(announced, "the node's heartbeat task");
+    let frozen = error_of(opening, "opening the node's ports");
     let replaced = async {
         match replaced.wait_for(Option::is_some).await.map(|known| known.clone()) {
             Ok(Some(error)) => NodeError::Refused(error),
@@ -126,5 +115,14 @@ pub(super) async fn fail(
         error = frozen => error,
         error = replaced => error,
         error = reversion.failure(data, peers) => error,
+    }
+}
+
+async fn error_of(task: JoinHandle<Option<NodeError>>, what: &str) -> NodeError {
+    match task.await {
+        Ok(Some(error)) => error,
+        // The task has succeeded, or the node is being stopped.
+        Ok(None) => std::future::pending().await,
+        Err(error) => NodeError::Failed(format!("{what} failed: {error}")),
     }
 }

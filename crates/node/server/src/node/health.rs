@@ -6,6 +6,7 @@ use tokio_util::sync::CancellationToken;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
+use crate::access::client_services;
 use crate::status::{Readiness, ReadinessReport};
 
 /// Interval between updates of the gRPC health service.
@@ -13,31 +14,10 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
 /// The interval while the node is ready. Each update visits every replica, and a check takes seconds to fail anyway.
 const READY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The service names in the gRPC health service. The empty name is the whole node.
-const SERVICES: [&str; 18] = [
-    "",
-    "drover.v1.Activity",
-    "drover.v1.Auth",
-    "drover.v1.Balance",
-    "drover.v1.Keyspaces",
-    "drover.v1.Kv",
-    "drover.v1.Txn",
-    "drover.v1.Transactions",
-    "drover.v1.History",
-    "drover.v1.Objects",
-    "drover.v1.Reservations",
-    "drover.v1.Cluster",
-    "drover.v1.Diagnostics",
-    "drover.v1.Distribution",
-    "drover.v1.Merge",
-    "drover.v1.Compat",
-    "drover.v1.Feeds",
-    "drover.v1.Watch",
-];
-
 pub(crate) async fn set_health(health: &HealthReporter, ready: bool) {
     let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-    for service in SERVICES {
+    // The empty name is the whole node.
+    for service in client_services().chain([""]) {
         health.set_service_status(service, status).await;
     }
 }

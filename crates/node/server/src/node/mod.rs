@@ -154,7 +154,7 @@ pub(crate) async fn run_node(
     let (started, version) = (Instant::now(), build::version().map_err(NodeError::Failed)?);
     let following =
         Arc::clone(&ports.tls).follow_changes(config.node.id, data.root().into(), Arc::clone(&ports.ingress));
-    tokio::spawn(ports.stop.clone().run_until_cancelled_owned(following));
+    spawn_until(&ports.stop, following);
     let (process, addresses) = (duplicate::identify(&data), data.known_nodes());
     if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
         duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
@@ -167,7 +167,7 @@ pub(crate) async fn run_node(
     let Ports { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop } = ports;
 
     let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
-        .map_err(|source| NodeError::Io { what: "cannot measure the free space of the data directory", source })?;
+        .map_err(NodeError::io("cannot measure the free space of the data directory"))?;
     let reversion = Reversion::default();
     let data = Arc::new(data);
     let exporter = config.log.audit_file.clone().map(|path| Exporter::open(path, Arc::clone(&data))).transpose()?;
@@ -186,17 +186,15 @@ pub(crate) async fn run_node(
         directory.set(group, Replica::Starting);
     }
     let dialer = tls.dialer().clone();
-    let stamps = Stamps::open(&data.raftlog(), process.process)
-        .map_err(|source| NodeError::Io { what: "cannot read raftlog/STAMPS", source })?;
-    let stores = Anchor::open(&data.stores()).map(Arc::new);
-    let stores = stores.map_err(|source| NodeError::Io { what: "cannot open the directory of the stores", source })?;
-    let log_directory = std::fs::File::open(data.raftlog())
-        .map_err(|source| NodeError::Io { what: "cannot open the directory of the Raft log", source })?;
+    let stamps = Stamps::open(&data.raftlog(), process.process).map_err(NodeError::io("cannot read raftlog/STAMPS"))?;
+    let stores = Anchor::open(&data.stores()).map_err(NodeError::io("cannot open the directory of the stores"))?;
+    let stores = Arc::new(stores);
+    let log_directory =
+        std::fs::File::open(data.raftlog()).map_err(NodeError::io("cannot open the directory of the Raft log"))?;
     // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
     log.check_directory().map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
     data.check_ownership()?;
-    let outdated = forks::Outdated::load(data.root())
-        .map_err(|source| NodeError::Io { what: "cannot read the OUTDATED file", source })?;
+    let outdated = forks::Outdated::load(data.root()).map_err(NodeError::io("cannot read the OUTDATED file"))?;
     let known_peers = identities::open(&data.peers())?.with_stamps(stamps.tolerating(outdated.tolerance(&directory)));
     let peers = PeerPool::new(peer_options(&config, &data, version), known_peers, dialer.clone());
     for node in &config.bootstrap.nodes {
@@ -239,8 +237,7 @@ pub(crate) async fn run_node(
     });
     let member = Member::new(&data, record, Arc::clone(&front));
     if member.role() == Some(Role::Unconfirmed) {
-        let watching = Arc::clone(&member).watch(Arc::clone(&peers), caches.topology.subscribe());
-        tokio::spawn(stop.clone().run_until_cancelled_owned(watching));
+        spawn_until(&stop, Arc::clone(&member).watch(Arc::clone(&peers), caches.topology.subscribe()));
     }
     let (stalled, disk_stalled) = tokio::sync::watch::channel(false);
     let monitor = StallMonitor {
@@ -250,8 +247,8 @@ pub(crate) async fn run_node(
         timeout: config.disk.stall_timeout,
         stalled,
     };
-    tokio::spawn(stop.clone().run_until_cancelled_owned(monitor.run()));
-    drover_front::pause::detect().map_err(|source| NodeError::Io { what: "cannot start a thread", source })?;
+    spawn_until(&stop, monitor.run());
+    drover_front::pause::detect().map_err(NodeError::io("cannot start a thread"))?;
     let watches = WatchLimits::new(
         config.watch.max_watchers,
         config.watch.buffer_bytes.0,
@@ -271,22 +268,21 @@ pub(crate) async fn run_node(
         records: Arc::clone(&records),
         topology: Arc::clone(&caches.topology),
         disk: watch.subscribe(),
-        disk_stalled: disk_stalled.clone(),
+        disk_stalled,
         disk_reserve_bytes: config.disk.reserve_bytes.0,
         raftlog_max_bytes: config.storage.raftlog_max_bytes.0,
         front: Arc::clone(&front),
         gate: gate.clone(),
-        clock: Arc::clone(&clock),
+        clock,
         tls: Arc::clone(&tls),
     };
     let (known, registered) = tokio::sync::watch::channel(false);
     let readiness_view = presence::AfterRegistration(view.clone(), data.created().then(|| registered.clone()));
     let readiness_view = Succession::new(readiness_view, view.clone());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(readiness_view.clone().follow()));
+    spawn_until(&stop, readiness_view.clone().follow());
     readiness.set(readiness_view.clone());
     observe(&view);
-    serve::export(&metrics, &log, &peers, &directory, watch.subscribe(), clock);
-    metrics.on_scrape(move |metrics| metrics.disk_stalled.set((*disk_stalled.borrow()).into()));
+    serve::export(&view, &log, &peers);
     let announcement = presence::Announcement {
         view: view.clone(),
         store: data.store_id(),
@@ -297,20 +293,20 @@ pub(crate) async fn run_node(
         recovered: data.was_recovered(),
         ports: ports::capabilities(&config, tls.dialer().is_tls()),
     };
-    let announced = stop.clone().run_until_cancelled_owned(presence::announce(announcement, known));
+    let announced =
+        stop.clone().run_until_cancelled_owned(presence::announce(announcement, known).map(NodeError::Refused));
     let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
     let nodes = Nodes::new(config.cluster.id, view, configured);
     let events = Arc::clone(ingress.events());
     let exporting = exporter.map(|exporter| tokio::spawn(exporter.run(Arc::clone(&nodes), events, stop.clone())));
-    let untrusted = Untrusted::open(data.root()).map(Arc::new);
-    let untrusted = untrusted.map_err(|source| NodeError::Io { what: "cannot list the untrusted replicas", source })?;
-    nodes.repairs.follow_marks(&untrusted, config.disk.max_rebuilds);
-    nodes.repairs.follow(&peers);
+    let untrusted = Untrusted::open(data.root()).map_err(NodeError::io("cannot list the untrusted replicas"))?;
+    let untrusted = Arc::new(untrusted);
+    nodes.repairs.follow(&peers, &untrusted, config.disk.max_rebuilds);
     forks::serve(&peers, &nodes, &log);
     let replica_limit = crate::status::resources::sizing::replica_limit(&config);
     let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window, replica_limit);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(measuring));
-    let listeners = optional.iter().map(ports::Started::listener).collect();
+    spawn_until(&stop, measuring);
+    let listeners = optional.iter().map(|port| port.listener.clone()).collect();
     let leaving = CancellationToken::new();
     ports::report::start(&config, &data, &nodes, &readiness, leaving.clone());
     let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options(), config.migrator_options().jobs_at_once);
@@ -327,11 +323,9 @@ pub(crate) async fn run_node(
         stop.clone(),
     )?;
 
-    let sleeping = sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(sleeping)));
+    spawn_until(&stop, gate.clone().then(sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers))));
     let (interval, coordinator) = (config.storage.scrub_interval, Arc::clone(front.coordinator()));
-    let comparing = comparison::run(interval, coordinator, Arc::clone(&wall));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(comparing)));
+    spawn_until(&stop, gate.clone().then(comparison::run(interval, coordinator, Arc::clone(&wall))));
     let (allowed, exposed) = (identities::may_stamp(registered.clone(), gate.clone()), reversion.clone());
     let distrust = move |why: String| exposed.distrust(format!("{OUTDATED}{why}"));
     let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
@@ -351,8 +345,8 @@ pub(crate) async fn run_node(
     });
     // A simulation must not depend on the host's disk, and its log has no files.
     if !is_simulated() {
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::new(directories).run()));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&log_monitor).run()));
+        spawn_until(&stop, Arc::new(directories).run());
+        spawn_until(&stop, Arc::clone(&log_monitor).run());
     }
     let version_floor = VersionFloor::new(version);
     let parts = ReplicaParts {
@@ -371,14 +365,13 @@ pub(crate) async fn run_node(
         registered,
         planner,
         reversion: reversion.clone(),
-        time: TimeParts { oracle, timestamps, wall, voter_clocks: nodes.clone(), clock_lead },
+        time: TimeParts { oracle, timestamps, wall, clock_lead },
         stores_in_step,
         sole_founder: member.role().is_some_and(|role| role != Role::Joiner),
     };
     let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
-    let following = version_floor.follow(Arc::clone(front.coordinator()), replicas.on_cluster_version());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
+    spawn_until(&stop, version_floor.follow(Arc::clone(front.coordinator()), replicas.on_cluster_version()));
     let opening = {
         let (config, nodes, peers) = (config.clone(), Arc::clone(&nodes), Arc::clone(&pool));
         let (ingress, replicas) = (Arc::clone(&ingress), Arc::clone(&replicas));
@@ -386,7 +379,7 @@ pub(crate) async fn run_node(
             upgrade::wait(nodes.view(), raise_version).await?;
             replicas.persist_spans();
             ingress.open(Arc::clone(&nodes.view().front), watches);
-            optional.into_iter().for_each(|port| port.join(&config, &nodes, &peers));
+            optional.into_iter().for_each(|port| (port.on_join)(&config, &nodes, &peers));
             nodes.view().gate.open();
             Ok::<_, NodeError>(())
         }
@@ -395,31 +388,28 @@ pub(crate) async fn run_node(
     let opening = stop.clone().run_until_cancelled_owned(leaving.clone().run_until_cancelled_owned(opening));
     let opening = tokio::spawn(opening.map(|ended| ended.flatten().and_then(Result::err)));
     let me = config.advertised_grpc().as_str().to_owned();
-    let saving = saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(saving));
+    spawn_until(&stop, saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data)));
     tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
     let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(identities::learn(coordinator, Arc::clone(&pool), newest)));
+    spawn_until(&stop, identities::learn(coordinator, Arc::clone(&pool), newest));
     let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
     let local = Arc::clone(&replicas);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+    spawn_until(&stop, async move {
         following.await;
         local.drop_cached_catalog().await;
-    }));
-    let following = crate::services::succession::follow(Arc::clone(&front), config.cluster.id);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(following));
+    });
+    spawn_until(&stop, crate::services::succession::follow(Arc::clone(&front), config.cluster.id));
     ports::report::save(&config, &data);
     let retiring = outdated.retire(Arc::clone(&data), Arc::clone(&nodes), Arc::clone(&replicas), reversion.clone());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(retiring));
+    spawn_until(&stop, retiring);
     replicas.start(&stop).await;
     tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
     let sweeping = locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(sweeping)));
+    spawn_until(&stop, gate.clone().then(sweeping));
     let following =
         feeds::run(Arc::clone(&front), crate::services::feeds::max_lag(&config), config.storage.gc_retention);
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.clone().then(following)));
-    let measuring = quotas::run(Arc::clone(&front), Arc::clone(&pool));
-    tokio::spawn(stop.clone().run_until_cancelled_owned(gate.then(measuring)));
+    spawn_until(&stop, gate.clone().then(following));
+    spawn_until(&stop, gate.then(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
     let scrubber = scrub::Scrubber {
         interval_ms: millis(config.storage.scrub_interval),
         view: nodes.view().clone(),
@@ -430,13 +420,12 @@ pub(crate) async fn run_node(
         metrics: Arc::clone(&metrics),
         progress: Default::default(),
     };
-    tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::new(scrubber).run()));
-    let relieving = full_disk::run(Arc::clone(&replicas), Arc::clone(&nodes), Arc::clone(&log), watch.subscribe());
-    tokio::spawn(stop.clone().run_until_cancelled_owned(relieving));
+    spawn_until(&stop, Arc::new(scrubber).run());
+    spawn_until(&stop, full_disk::run(Arc::clone(&replicas), Arc::clone(&nodes), Arc::clone(&log), watch.subscribe()));
     tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
     let node = Node { front, nodes, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
     let failure = fail(server, &log, tokio::spawn(announced), opening, replaced, reversion, &data, &node.peers);
-    let ended = shutdown.run(&node, failure).await;
+    let ended = shutdown.run(node.drain().boxed(), failure).await;
 
     // Flushing or closing a store writes and deletes files by name, and those would now be another directory's.
     let leaves_stores = matches!(&ended, Ended::Failed(error) if error.wants_restart()) && stores.check().is_err();
@@ -467,6 +456,11 @@ pub(crate) async fn run_node(
         Ended::Drained if closed => Ok(Stopped::Drained),
         Ended::Drained | Ended::TimedOut | Ended::Forced => Ok(Stopped::CutOff),
     }
+}
+
+/// Runs `task` in the background until `stop`.
+fn spawn_until(stop: &CancellationToken, task: impl Future<Output: Send> + Send + 'static) {
+    tokio::spawn(stop.clone().run_until_cancelled_owned(task));
 }
 
 /// Runs blocking work on a thread of its own. It never returns if the process is ending.

@@ -42,7 +42,8 @@ type Endpoint = (ReplicaId, Arc<dyn RaftEndpoint>);
 /// Serves the peers of this node.
 pub struct PeerService {
     node: NodeId,
-    peers: Arc<PeerPool>,
+    /// The connections to the other nodes.
+    pub peers: Arc<PeerPool>,
     directory: Arc<GroupDirectory>,
     routes: Arc<RouteCache>,
     /// Replicas that receive Raft messages. Excludes those still waiting out the lease after a restart.
@@ -77,16 +78,6 @@ impl PeerService {
     pub async fn idle(&self) {
         self.calls.close();
         self.calls.wait().await;
-    }
-
-    /// The connections to the other nodes.
-    pub fn pool(&self) -> Arc<PeerPool> {
-        Arc::clone(&self.peers)
-    }
-
-    /// Free space of this node.
-    pub fn disk(&self) -> watch::Receiver<DiskState> {
-        self.disk.clone()
     }
 
     /// Starts delivering Raft messages to this replica of `group`.

@@ -240,14 +240,9 @@ mod tests {
 
     #[test]
     fn a_new_node_is_unready_until_it_has_registered() {
-        struct Serving;
-        impl Readiness for Serving {
-            fn checks(&self) -> Vec<Check> {
-                vec![Check::new("serving", true, "")]
-            }
-        }
         for (registered, ready) in [(Some(false), false), (Some(true), true), (None, true)] {
-            let node = AfterRegistration(Serving, registered.map(|flag| watch::channel(flag).1));
+            let node =
+                AfterRegistration(Check::new("serving", true, ""), registered.map(|flag| watch::channel(flag).1));
             assert_eq!(node.checks().iter().all(|check| check.ok), ready, "{registered:?}");
         }
     }

@@ -5,10 +5,8 @@ use std::sync::Arc;
 
 use drover_catalog::GroupState;
 use drover_config::Config;
-use drover_coordinator::{GroupDirectory, Replica};
-use drover_datadir::disk::DiskState;
 use drover_front::Ingress;
-use drover_front::metrics::{Metrics, follow_micros, follow_total, gauge_value};
+use drover_front::metrics::{follow_micros, follow_total, gauge_value};
 use drover_raftlog::NodeLog;
 use drover_transport::{InternalServer, PeerPool};
 use drover_types::{GroupId, NodeId};
@@ -30,7 +28,6 @@ use drover_wire::proto::v1::reservations_server::ReservationsServer;
 use drover_wire::proto::v1::transactions_server::TransactionsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -39,7 +36,7 @@ use tonic_health::server::HealthReporter;
 use super::member::Member;
 use super::peers::PeerService;
 use super::strays::Strays;
-use super::{NodeClock, NodeError};
+use super::{NodeError, NodeView};
 use crate::grpc::GrpcServer;
 use crate::lifecycle::dropped_log_lines;
 use crate::listen::Incoming;
@@ -71,7 +68,7 @@ pub fn start(
     ingress: &Arc<Ingress>,
     stop: CancellationToken,
 ) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
-    let peers = peer_service.pool();
+    let peers = Arc::clone(&peer_service.peers);
     let nodes = Arc::clone(&planner.nodes);
     let diagnostics = DiagnosticsService::server(config, &nodes);
     let balance = BalanceServer::new(BalanceService { nodes: Arc::clone(&nodes), planner });
@@ -88,7 +85,7 @@ pub fn start(
     let distribution = DistributionServer::new(distribution).max_decoding_message_size(message_bytes);
     let compat = CompatServer::new(CompatService(Arc::clone(&front))).max_decoding_message_size(message_bytes);
     let reservations = ReservationsServer::new(ReservationService);
-    let txn = TxnServer::new(TxnService::new(Arc::clone(&front))).max_decoding_message_size(message_bytes);
+    let txn = TxnServer::new(TxnService(Arc::clone(&front))).max_decoding_message_size(message_bytes);
     let internal = InternalServer::new(Arc::clone(&peers), peer_service);
     let (health, health_service) = tonic_health::server::health_reporter();
     let described = || {
@@ -127,14 +124,8 @@ pub fn start(
 }
 
 /// Registers samplers that copy each component's statistics into the metrics before a scrape.
-pub fn export(
-    metrics: &Metrics,
-    log: &Arc<NodeLog>,
-    peers: &Arc<PeerPool>,
-    directory: &Arc<GroupDirectory>,
-    disk: watch::Receiver<DiskState>,
-    clock: Arc<NodeClock>,
-) {
+pub fn export(view: &NodeView, log: &Arc<NodeLog>, peers: &Arc<PeerPool>) {
+    let (metrics, clock) = (view.front.metrics(), Arc::clone(&view.clock));
     metrics.on_scrape(move |metrics| {
         follow_total(&metrics.clock.refused, clock.refused());
         let lead_ms = clock.highest().physical().unix_ms().saturating_sub(clock.wall().unix_ms());
@@ -144,9 +135,11 @@ pub fn export(
             metrics.clock.ahead_seconds.set(ahead_ms as f64 / 1e3);
         }
     });
+    let (disk, stalled) = (view.disk.clone(), view.disk_stalled.clone());
     metrics.on_scrape(move |metrics| metrics.disk.set(*disk.borrow()));
+    metrics.on_scrape(move |metrics| metrics.disk_stalled.set((*stalled.borrow()).into()));
     metrics.on_scrape(|metrics| follow_total(&metrics.dropped_log_lines, dropped_log_lines()));
-    let (directory, strays) = (Arc::clone(directory), Strays::default());
+    let (directory, strays) = (Arc::clone(&view.directory), Strays::default());
     metrics.on_scrape(move |metrics| {
         follow_total(&metrics.failed_drivers, directory.jobs().failed_drivers());
         // A group whose replicas are all down has no other series to alert on.
@@ -171,11 +164,9 @@ pub fn export(
             }
         }
         let mut running = BTreeSet::new();
-        for (id, replica) in directory.replicas() {
-            if let Replica::Running(group) = replica {
-                running.insert(id);
-                export_replica(&metrics.replicas.of(id), &group, strays.of(id, group.fsm()));
-            }
+        for (id, group) in directory.all_running() {
+            running.insert(id);
+            export_replica(&metrics.replicas.of(id), &group, strays.of(id, group.fsm()));
         }
         metrics.replicas.keep_only(&running);
     });

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_config::Config;
-use drover_coordinator::{GroupDirectory, Replica};
+use drover_coordinator::GroupDirectory;
 use drover_transport::PeerPool;
 use drover_types::{GroupId, NodeId};
 use prost::Message;
@@ -65,9 +65,8 @@ pub fn start(
 /// Returns the sleeping leaders by follower. The default group issues timestamps, so it never sleeps.
 fn poll(directory: &GroupDirectory, idle_after: Duration) -> BTreeMap<NodeId, BTreeMap<u64, Position>> {
     let (now, mut all) = (Instant::now(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for (id, replica) in directory.replicas() {
-        if let Replica::Running(group) = replica
-            && id != GroupId::DEFAULT
+    for (id, group) in directory.all_running() {
+        if id != GroupId::DEFAULT
             && let Some(((term, applied), followers)) = group.poll_sleep(idle_after, now)
         {
             for node in followers {

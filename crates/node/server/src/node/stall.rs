@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use drover_coordinator::{GroupDirectory, Replica};
+use drover_coordinator::GroupDirectory;
 use drover_raftlog::NodeLog;
 use drover_seams::{blocking, is_simulated};
 use tokio::sync::watch;
@@ -42,11 +42,7 @@ impl StallMonitor {
             let was_stalled = self.stalled.send_replace(stalled);
             // Repeat this throughout a stall, because replicas may start meanwhile. Log last: that may block too.
             if stalled || was_stalled {
-                for (_, replica) in self.directory.replicas() {
-                    if let Replica::Running(group) = replica {
-                        group.set_disk_stalled(stalled);
-                    }
-                }
+                self.directory.all_running().for_each(|(_, group)| group.set_disk_stalled(stalled));
             }
             match (was_stalled, stalled) {
                 (false, true) => tracing::warn!(

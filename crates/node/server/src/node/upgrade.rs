@@ -15,9 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::features::BASELINE;
-use drover_catalog::{CatalogCommandKind, CatalogRow, Freeze, Meta, RequestId, Version};
+use drover_catalog::{CatalogCommandKind, Freeze, Meta, RequestId, Version};
 use drover_types::{Error, GroupId};
-use drover_wire::CatalogPart;
 
 use super::{NodeError, NodeView};
 
@@ -87,11 +86,8 @@ async fn read(view: &NodeView) -> Standing {
     if local == Standing::Reached {
         return local;
     }
-    let rows = view.front.coordinator().catalog_rows(CatalogPart::Meta, 1, Instant::now() + CATALOG_TIMEOUT).await;
-    match rows.as_deref() {
-        Ok([CatalogRow::Meta(meta), ..]) => standing(Some(meta)),
-        _ => local,
-    }
+    let meta = view.front.coordinator().read_meta(Instant::now() + CATALOG_TIMEOUT).await;
+    meta.ok().flatten().map_or(local, |meta| standing(Some(&meta)))
 }
 
 /// Lifts a freeze that the leader confirms. A stale replica may show an old one, while the cluster has a later freeze at the

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::access::{Access, AccessCommand, Token, TokenHash, TokenId, expiry};
-use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
+use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_front::access_key::{self, CredentialKind};
 use drover_front::token::{self, Bearer};
 use drover_front::{Authority, Caller, Front, Identity, source};
@@ -16,7 +16,7 @@ use drover_wire::{WireError, decode_role_change, decode_user_change, encode_gran
 use tonic::Request;
 
 use super::call::{self, Reply, respond};
-use super::command::{actor, deadline, request_id, unexpected_reply};
+use super::command::{actor, deadline, has_changed, request_id};
 
 pub(crate) struct AuthService(pub(crate) Arc<Front>, pub(crate) Arc<Authority>);
 
@@ -39,10 +39,8 @@ impl AuthService {
         deadline: Instant,
     ) -> Result<v1::AccessChanged, Error> {
         let actor = actor(caller.name().unwrap_or_default().to_owned());
-        match self.0.run_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await? {
-            CatalogReply::Done { changed } => Ok(v1::AccessChanged { changed }),
-            other => Err(unexpected_reply(&other)),
-        }
+        let reply = self.0.run_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await?;
+        Ok(v1::AccessChanged { changed: has_changed(reply)? })
     }
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {

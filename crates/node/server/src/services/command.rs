@@ -41,6 +41,14 @@ pub(super) async fn require_version(front: &Front, required: Version, deadline: 
     }
 }
 
+/// Whether a command that returns nothing else has changed the catalog.
+pub(super) fn has_changed(reply: CatalogReply) -> Result<bool, Error> {
+    match reply {
+        CatalogReply::Done { changed } => Ok(changed),
+        other => Err(unexpected_reply(&other)),
+    }
+}
+
 pub(super) fn unexpected_reply(reply: &CatalogReply) -> Error {
     tracing::error!(?reply, "unexpected reply from the catalog");
     Error::unknown(Reason::Internal, "unexpected reply from the catalog; the request may have been applied")

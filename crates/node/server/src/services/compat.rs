@@ -28,12 +28,12 @@ impl CompatService {
     ) -> Result<v1::CompatResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
-        let coordinator = self.0.coordinator();
         let (outcome, state) = match self.0.run_catalog(id, actor(request.actor), kind, deadline).await? {
             CatalogReply::Compat { outcome, state } => (outcome, state),
             other => return Err(unexpected_reply(&other)),
         };
-        build_response(outcome, &state, coordinator.catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await)
+        let rows = self.0.coordinator().catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await;
+        Ok(build_response(outcome, &state, rows.map_err(error_after_apply)?))
     }
 }
 
@@ -47,13 +47,8 @@ fn error_after_apply(error: Error) -> Error {
 }
 
 /// Builds the response from the command's result and the node rows read after it.
-fn build_response(
-    outcome: CompatOutcome,
-    state: &CompatState,
-    rows: Result<Vec<CatalogRow>, Error>,
-) -> Result<v1::CompatResponse, Error> {
+pub(crate) fn build_response(outcome: CompatOutcome, state: &CompatState, rows: Vec<CatalogRow>) -> v1::CompatResponse {
     let mut capabilities: BTreeMap<NodeId, Vec<String>> = rows
-        .map_err(error_after_apply)?
         .into_iter()
         .filter_map(|row| match row {
             CatalogRow::Node(node) => Some((node.id, node.presence?.build_capabilities())),
@@ -67,7 +62,7 @@ fn build_response(
         serving_since_unix_ms: node.serving_since.map_or(0, |since| since.unix_ms()),
         capabilities: capabilities.remove(&node.node).unwrap_or_default(),
     });
-    Ok(v1::CompatResponse {
+    v1::CompatResponse {
         outcome: encode_outcome(outcome).into(),
         cluster_version: state.cluster_version.map(software_version),
         high_water: Some(software_version(state.high_water)),
@@ -77,7 +72,7 @@ fn build_response(
             at_unix_ms: freeze.at.unix_ms(),
         }),
         nodes: nodes.collect(),
-    })
+    }
 }
 
 pub(crate) fn software_version(version: Version) -> v1::SoftwareVersion {
@@ -130,9 +125,9 @@ mod tests {
         ];
         let state =
             CompatState { cluster_version: None, high_water: Version::default(), freeze: None, nodes: Vec::new() };
-        assert_eq!(build_response(CompatOutcome::Frozen, &state, Ok(Vec::new())).unwrap().outcome(), Outcome::Frozen);
+        assert_eq!(build_response(CompatOutcome::Frozen, &state, Vec::new()).outcome(), Outcome::Frozen);
         for (error, reason) in table {
-            let error = build_response(CompatOutcome::Frozen, &state, Err(error)).unwrap_err();
+            let error = error_after_apply(error);
             assert_eq!((error.reason, error.certainty), (reason, Certainty::Unknown), "{error}");
             assert!(error.message.contains("the command was applied"), "{error}");
         }

@@ -13,7 +13,7 @@ use drover_wire::{encode_changes_page, encode_history};
 use tonic::Request;
 
 use super::call::{self, Reply, grpc_timeout, respond};
-use super::command::{actor, request_id, unexpected_reply};
+use super::command::{actor, has_changed, request_id, unexpected_reply};
 use super::{last_backups, lineage};
 
 pub(crate) struct HistoryService(pub(crate) Arc<Front>, pub(crate) ClusterId);
@@ -25,7 +25,7 @@ impl HistoryService {
         if let HoldCommand::Set { at, or_later: true, .. } = &mut command {
             *at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(*at);
         }
-        match self.propose(id, request.actor, command, deadline).await? {
+        match self.0.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline).await? {
             CatalogReply::Hold(hold) => Ok(encode(&hold)),
             other => Err(unexpected_reply(&other)),
         }
@@ -33,7 +33,7 @@ impl HistoryService {
 
     async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
         let command = renew_command(request, self.0.coordinator().next_timestamp(deadline).await?)?;
-        match self.propose(RequestId::default(), String::new(), command, deadline).await? {
+        match self.0.run_catalog(RequestId::default(), actor(String::new()), Kind::Hold(command), deadline).await? {
             CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
             CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
             other => Err(unexpected_reply(&other)),
@@ -46,10 +46,8 @@ impl HistoryService {
         deadline: Instant,
     ) -> Result<v1::ReleaseHoldResponse, Error> {
         let (id, command) = (request_id(&request.request_id)?, HoldCommand::Release { name: request.name });
-        match self.propose(id, request.actor, command, deadline).await? {
-            CatalogReply::Done { changed } => Ok(v1::ReleaseHoldResponse { released: changed }),
-            other => Err(unexpected_reply(&other)),
-        }
+        let reply = self.0.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline).await?;
+        Ok(v1::ReleaseHoldResponse { released: has_changed(reply)? })
     }
 
     pub(crate) async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
@@ -59,16 +57,6 @@ impl HistoryService {
         // The catalog's clock advances only with its commands.
         let holds = holds.iter().filter(|hold| hold.is_live(now.physical())).map(|hold| encode(hold)).collect();
         Ok(v1::ListHoldsResponse { holds, gc_floor: floor.raw(), now: now.raw() })
-    }
-
-    async fn propose(
-        &self,
-        id: RequestId,
-        named: String,
-        command: HoldCommand,
-        deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
-        self.0.run_catalog(id, actor(named), Kind::Hold(command), deadline).await
     }
 }
 

@@ -1,14 +1,12 @@
 //! The calls of `drover.v1.History` on the last backup in each repository.
 
-use std::time::Instant;
-
-use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, HoldCommand, LastBackup, RequestId, features};
+use drover_catalog::{CatalogCommandKind as Kind, CatalogRow, HoldCommand, LastBackup, RequestId, features};
 use drover_front::{Front, source};
 use drover_types::{Error, GroupId, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, WireError};
 
-use super::command::{actor, deadline, request_id, unexpected_reply};
+use super::command::{actor, deadline, has_changed, request_id};
 use crate::status::NodeView;
 
 pub(super) async fn record(front: &Front, mut request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
@@ -19,7 +17,8 @@ pub(super) async fn record(front: &Front, mut request: v1::RecordBackupRequest) 
         backup.scope = None;
     }
     let command = record_command(request, front.coordinator().next_timestamp(deadline).await?)?;
-    propose(front, RequestId::default(), String::new(), command, deadline).await
+    let reply = front.run_catalog(RequestId::default(), actor(String::new()), Kind::Hold(command), deadline).await?;
+    Ok(v1::BackupsChanged { changed: has_changed(reply)? })
 }
 
 /// Refuses a time in the future, which would hide a stopped schedule.
@@ -35,7 +34,8 @@ pub(super) fn record_command(request: v1::RecordBackupRequest, now: Timestamp) -
 
 pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) -> Result<v1::BackupsChanged, Error> {
     let (id, command) = (request_id(&request.request_id)?, HoldCommand::RetireRepository(request.repository));
-    propose(front, id, request.actor, command, deadline(request.timeout_ms)).await
+    let reply = front.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline(request.timeout_ms)).await?;
+    Ok(v1::BackupsChanged { changed: has_changed(reply)? })
 }
 
 pub(crate) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastBackupsResponse, Error> {
@@ -58,17 +58,4 @@ pub(crate) fn last_known(view: &NodeView) -> Result<v1::ListLastBackupsResponse,
 
 fn encode(LastBackup { repository, id, at, period_ms, scope, .. }: LastBackup) -> v1::LastBackup {
     v1::LastBackup { repository, id, at: at.raw(), period_ms, scope }
-}
-
-async fn propose(
-    front: &Front,
-    id: RequestId,
-    named: String,
-    command: HoldCommand,
-    deadline: Instant,
-) -> Result<v1::BackupsChanged, Error> {
-    match front.run_catalog(id, actor(named), CatalogCommandKind::Hold(command), deadline).await? {
-        CatalogReply::Done { changed } => Ok(v1::BackupsChanged { changed }),
-        other => Err(unexpected_reply(&other)),
-    }
 }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::job::{JobOptions, SplitJob};
 use drover_catalog::{
-    CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, RequestId, Route, RouteMap, StartJob,
+    CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, RequestId, Route, RouteMap, StartJob,
 };
 use drover_coordinator::JoinOutcome;
 use drover_front::{Caller, Front};
@@ -32,7 +32,6 @@ use crate::status::Nodes;
 pub(crate) struct MergeService {
     front: Arc<Front>,
     jobs: Jobs,
-    defaults: JobOptions,
 }
 
 /// The next step of a merge.
@@ -48,7 +47,7 @@ enum Step {
 impl MergeService {
     /// Creates the service. `defaults` supplies the move options that a request omits.
     pub(crate) fn new(front: Arc<Front>, nodes: Arc<Nodes>, defaults: JobOptions) -> Self {
-        Self { jobs: Jobs::new(Arc::clone(&front), nodes, defaults), front, defaults }
+        Self { jobs: Jobs::new(Arc::clone(&front), nodes, defaults), front }
     }
 
     async fn plan(
@@ -57,7 +56,7 @@ impl MergeService {
         request: &v1::PlanMergeRequest,
         deadline: Instant,
     ) -> Result<v1::MergePlan, Error> {
-        let options = options(self.defaults, &request.options)?;
+        let options = options(self.jobs.defaults, &request.options)?;
         let map = self.current_map(deadline).await?;
         let pair = map.adjacent(RouteId(request.left_route_id), RouteId(request.right_route_id)).map_err(refused)?;
         let (job_id, moves) = match self.next_step(&map, pair, options, deadline).await? {
@@ -80,7 +79,7 @@ impl MergeService {
         request: &v1::AdvanceMergeRequest,
         deadline: Instant,
     ) -> Result<v1::AdvanceMergeResponse, Error> {
-        let (key, options) = (boundary(request)?, options(self.defaults, &request.options)?);
+        let (key, options) = (boundary(request)?, options(self.jobs.defaults, &request.options)?);
         let response =
             |version: CatalogVersion, state| v1::AdvanceMergeResponse { version: version.0, state: Some(state) };
         let map = self.current_map(deadline).await?;
@@ -212,7 +211,7 @@ impl MergeService {
     }
 
     async fn check_start(&self, kind: CatalogCommandKind, deadline: Instant) -> Result<(), Error> {
-        self.jobs.check_start(new_id(), actor(String::new()), kind, deadline).await
+        self.jobs.check_start(CatalogCommand::new(new_id(), actor(String::new()), kind), deadline).await
     }
 }
 

@@ -57,7 +57,7 @@ pub use cluster::ClusterService;
 pub(crate) use cluster::membership::{groups as read_groups, read_audit};
 pub(crate) use command::invalid;
 pub use compat::CompatService;
-pub(crate) use compat::software_version;
+pub(crate) use compat::{build_response as compat_response, software_version};
 pub use distribution::DistributionService;
 pub use kv::KvService;
 pub use txn::TxnService;

@@ -22,22 +22,16 @@ use super::kv;
 const LOCKS_PER_PAGE: u32 = 1_000;
 
 /// `drover.v1.Txn`.
-pub struct TxnService {
-    front: Arc<Front>,
-}
+pub struct TxnService(pub(crate) Arc<Front>);
 
 impl TxnService {
-    pub(crate) fn new(front: Arc<Front>) -> Self {
-        Self { front }
-    }
-
     /// A page of locks whose cursor is its number. The usual cursor is a key, and a chosen one would find any lock's.
     async fn numbered_page(&self, cursor: &[u8], limit: u32, deadline: Instant) -> Result<Prepared, Error> {
         let number = match cursor {
             [] => 0,
             number => u16::from_be_bytes(number.try_into().map_err(|_| invalid("the cursor is not that of a page"))?),
         };
-        let coordinator = self.front.coordinator();
+        let coordinator = self.0.coordinator();
         let mut page = coordinator.prepared(Bytes::new(), limit, deadline).await;
         for _ in 0..number {
             let Some(rest) = page.rest.take() else {
@@ -121,30 +115,30 @@ impl Txn for TxnService {
     }
 
     async fn list_prepared(&self, request: Request<v1::ListPreparedRequest>) -> Reply<v1::ListPreparedResponse> {
-        let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let sees_all_keys = call::caller_of(&request)?.sees_all_keys();
         let list = |v1::ListPreparedRequest { limit_locks, cursor, .. }| async move {
             let limit = if limit_locks == 0 { LOCKS_PER_PAGE } else { limit_locks };
             let Prepared { transactions, rest, away } = match sees_all_keys {
-                true => self.front.coordinator().prepared(cursor, limit, deadline).await,
+                true => self.0.coordinator().prepared(cursor, limit, deadline).await,
                 false => self.numbered_page(&cursor, limit, deadline).await?,
             };
-            let routes = self.front.coordinator().routes().current();
+            let routes = self.0.coordinator().routes().current();
             Ok(v1::ListPreparedResponse {
                 transactions: transactions.into_iter().map(|txn| prepared(txn, &routes)).collect(),
                 cursor: rest.unwrap_or_default(),
                 away: away.into_iter().map(|group| group.0).collect(),
             })
         };
-        call::masked(&self.front, request, list).await
+        call::masked(&self.0, request, list).await
     }
 
     async fn resolve(&self, request: Request<v1::TxnResolveRequest>) -> Reply<v1::TxnState> {
-        let deadline = self.front.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
+        let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
         let resolve = |v1::TxnResolveRequest { txn_id, force, .. }| async move {
-            self.front.check_serving()?;
-            Ok(state(&self.front.coordinator().resolve_by_id(id(&txn_id)?, force, deadline).await?))
+            self.0.check_serving()?;
+            Ok(state(&self.0.coordinator().resolve_by_id(id(&txn_id)?, force, deadline).await?))
         };
-        call::masked(&self.front, request, resolve).await
+        call::masked(&self.0, request, resolve).await
     }
 }

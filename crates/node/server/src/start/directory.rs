@@ -25,7 +25,7 @@ pub(super) async fn prepare(
         let audit_file = config.log.audit_file.as_mut().filter(|path| path.as_os_str() != "-");
         let tls = [&mut config.tls.certs_dir, &mut config.tls.public_cert, &mut config.tls.public_cert_key];
         for path in tls.into_iter().flatten().chain(audit_file) {
-            let failed = |source| NodeError::Io { what: "cannot find the working directory", source };
+            let failed = NodeError::io("cannot find the working directory");
             *path = std::path::absolute(&path).map_err(failed)?;
         }
     }

@@ -28,6 +28,12 @@ pub struct Check {
     pub detail: String,
 }
 
+impl Readiness for Check {
+    fn checks(&self) -> Vec<Check> {
+        vec![self.clone()]
+    }
+}
+
 impl Check {
     /// Creates the result of a check.
     pub fn new(what: impl Into<String>, ok: bool, detail: impl Into<String>) -> Self {
@@ -61,11 +67,6 @@ impl ReadinessReport {
     /// Whether the node can serve.
     pub fn is_ready(&self) -> bool {
         self.ready
-    }
-
-    /// The individual checks.
-    pub fn checks(&self) -> &[Check] {
-        &self.checks
     }
 }
 

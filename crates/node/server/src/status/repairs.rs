@@ -25,11 +25,8 @@ pub(crate) struct RepairReporter {
 }
 
 impl RepairReporter {
-    pub fn follow(&self, peers: &Arc<PeerPool>) {
+    pub fn follow(&self, peers: &Arc<PeerPool>, untrusted: &Arc<Untrusted>, max_rebuilds: u64) {
         self.peers.get_or_init(|| Arc::downgrade(peers));
-    }
-
-    pub fn follow_marks(&self, untrusted: &Arc<Untrusted>, max_rebuilds: u64) {
         self.marks.get_or_init(|| (Arc::clone(untrusted), max_rebuilds));
     }
 

@@ -74,15 +74,10 @@ impl NodeView {
             disk_full: disk.full,
             disk_reserve_bytes: self.disk_reserve_bytes,
             disk_stalled: *self.disk_stalled.borrow(),
-            disk_failing: false,
-            disk_warnings: Vec::new(),
             is_disputed: self.front.is_disputed(),
             clock_unix_ms: self.clock.wall().unix_ms(),
             raftlog_max_bytes: self.raftlog_max_bytes,
             zone: self.zone.clone(),
-            served_urls: Default::default(),
-            resources: None,
-            ports: Vec::new(),
             tls_stage: self.tls.stage_name().to_owned(),
             tls_warnings: self.tls.warnings().into_iter().chain(self.authority.access_key_warning()).collect(),
             cluster_key_id: self.authority.cluster_key_id(),
@@ -92,14 +87,9 @@ impl NodeView {
             expiring_tokens: self.authority.expiring_tokens(),
             draining: self.front.is_draining(),
             replicas: self.directory.replicas().into_iter().map(|(id, replica)| replica_status(id, &replica)).collect(),
-            snapshots: Vec::new(),
-            unconnected_nodes: Vec::new(),
-            repairs: None,
-            forks: Vec::new(),
-            is_outdated: false,
             version_wait: self.gate.finding().unwrap_or_default(),
-            error: String::new(),
             last_timestamp: self.clock.highest().raw(),
+            ..Default::default()
         }
     }
 }

@@ -6,9 +6,7 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use drover_config::{Config, Sources};
-use drover_server::lifecycle::{Drain, Ended, FORCED_EXIT_STATUS, Shutdown, abort_on_panic, start_logging};
-use futures::FutureExt;
-use futures::future::BoxFuture;
+use drover_server::lifecycle::{Ended, FORCED_EXIT_STATUS, Shutdown, abort_on_panic, start_logging};
 use rustix::process::{Pid, Signal, kill_process};
 
 const ROLE: &str = "LIFECYCLE_TEST_ROLE";
@@ -25,13 +23,9 @@ fn run_as(role: &str) -> ! {
     std::process::exit(1)
 }
 
-struct Slow(Duration);
-
-impl Drain for Slow {
-    fn drain(&self) -> BoxFuture<'_, ()> {
-        eprintln!("drain has begun");
-        tokio::time::sleep(self.0).boxed()
-    }
+async fn drain_for(time: Duration) {
+    eprintln!("drain has begun");
+    tokio::time::sleep(time).await;
 }
 
 fn runtime() -> tokio::runtime::Runtime {
@@ -42,7 +36,7 @@ fn serve(drain: Duration) {
     let ended = runtime().block_on(async {
         let shutdown = Shutdown::on_signals(Duration::from_secs(3600)).unwrap();
         eprintln!("serving");
-        shutdown.run(&Slow(drain), std::future::pending::<()>()).await
+        shutdown.run(drain_for(drain), std::future::pending::<()>()).await
     });
     std::process::exit(if ended == Ended::Drained { 0 } else { 1 });
 }

@@ -1,6 +1,6 @@
 //! The slow log and the load of clients.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_report::json::{Clients, SlowLog};
 use drover_wire::proto::v1;
 use serde::Deserialize;
@@ -24,7 +24,7 @@ pub struct SlowQuery {
 
 /// List the slow commands of all nodes, newest first
 #[utoipa::path(get, path = "/v1/slow", params(SlowQuery), responses((status = OK, body = SlowLog)))]
-pub async fn list_slow(Extension(call): Extension<Call>, query: InQuery<SlowQuery>) -> Reply<SlowLog> {
+pub async fn list_slow(call: Call, query: InQuery<SlowQuery>) -> Reply<SlowLog> {
     let query = query?.0;
     let request = v1::ListSlowRequest {
         limit: limit(query.limit.unwrap_or(100), 1000)?,
@@ -41,6 +41,6 @@ pub async fn list_slow(Extension(call): Extension<Call>, query: InQuery<SlowQuer
 
 /// List the connections and the load of each user on each port
 #[utoipa::path(get, path = "/v1/clients", responses((status = OK, body = Clients)))]
-pub async fn list_clients(Extension(call): Extension<Call>) -> Reply<Clients> {
+pub async fn list_clients(call: Call) -> Reply<Clients> {
     Ok(Json(call.session.list_clients(None).await?.into()))
 }

@@ -1,6 +1,6 @@
 //! The last backup in each repository, and the last one that a standby has applied.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_report::json::{Standby, present};
 use drover_types::Timestamp;
 use drover_wire::proto::v1;
@@ -48,7 +48,7 @@ pub struct BackupsQuery {
 
 /// List the last backup in each repository
 #[utoipa::path(get, path = "/v1/backups", params(BackupsQuery), responses((status = OK, body = LastBackups)))]
-pub async fn list_last_backups(Extension(call): Extension<Call>, query: InQuery<BackupsQuery>) -> Reply<LastBackups> {
+pub async fn list_last_backups(call: Call, query: InQuery<BackupsQuery>) -> Reply<LastBackups> {
     let view = call.services.nodes.view();
     let listed = match query?.stale {
         Some(true) => last_backups::last_known(view)?,
@@ -79,7 +79,7 @@ pub struct StandbyStatus {
 
 /// Get the state of a standby
 #[utoipa::path(get, path = "/v1/standby", responses((status = OK, body = StandbyStatus)))]
-pub async fn get_standby(Extension(call): Extension<Call>) -> Reply<StandbyStatus> {
+pub async fn get_standby(call: Call) -> Reply<StandbyStatus> {
     let status = call.services.keyspaces.list(call.session.caller(), false, call.deadline(0)).await?;
     let active = status.standby.filter(|standby| standby.state() != v1::standby::State::Promoted);
     Ok(Json(StandbyStatus { standby: active.map(Standby::from) }))

@@ -1,6 +1,6 @@
 //! The planner's policy, plan and reasons.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_report::health::balance_summary;
 use drover_wire::proto::v1::{self, BlockedAction, Explanation, PlannedAction, explain_request};
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ struct Setting {
 
 /// Get the planner's policy
 #[utoipa::path(get, path = "/v1/balance", responses((status = OK, body = Policy)))]
-pub async fn get_policy(Extension(call): Extension<Call>) -> Reply<Policy> {
+pub async fn get_policy(call: Call) -> Reply<Policy> {
     let policy = call.services.balance.policy(Default::default()).await?;
     let setting = |v1::BalanceSetting { name, value, description, .. }| Setting { name, value, description };
     let (summary, settings) = (balance_summary(&policy), policy.settings.into_iter().map(setting).collect());
@@ -54,7 +54,7 @@ pub struct Changed {
 
 /// Change one setting of the policy
 #[utoipa::path(post, path = "/v1/balance", request_body = SetPolicy, responses((status = OK, body = Changed)))]
-pub async fn set_policy(Extension(call): Extension<Call>, body: InBody<SetPolicy>) -> Reply<Changed> {
+pub async fn set_policy(call: Call, body: InBody<SetPolicy>) -> Reply<Changed> {
     let SetPolicy { name, value } = body?.0;
     let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
     let request = v1::SetPolicyRequest { name, value, request_id, actor, timeout_ms: 0 };
@@ -72,7 +72,7 @@ pub struct Plan {
 
 /// Get the actions that the planner would start now
 #[utoipa::path(get, path = "/v1/balance/plan", responses((status = OK, body = Plan)))]
-pub async fn get_plan(Extension(call): Extension<Call>) -> Reply<Plan> {
+pub async fn get_plan(call: Call) -> Reply<Plan> {
     let plan = call.masked(call.services.balance.plan(Sender::Client, Default::default())).await?;
     Ok(Json(Plan { paused: plan.paused, actions: plan.actions, blocked: plan.blocked }))
 }
@@ -101,7 +101,7 @@ enum Subject {
     params(ExplainPath),
     responses((status = OK, body = Explanation)),
 )]
-pub async fn explain(Extension(call): Extension<Call>, path: InPath<ExplainPath>) -> Reply<Explanation> {
+pub async fn explain(call: Call, path: InPath<ExplainPath>) -> Reply<Explanation> {
     let ExplainPath { subject, id } = path?.0;
     let subject = Some(match subject {
         Subject::Node => explain_request::Subject::NodeId(id),

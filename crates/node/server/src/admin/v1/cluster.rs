@@ -1,7 +1,7 @@
 //! The catalog's nodes, groups and audit log.
 
+use axum::Json;
 use axum::http::StatusCode;
-use axum::{Extension, Json};
 use drover_report::audit::fold;
 use drover_report::health::{StopCheck, StopRequest};
 use drover_report::json::{group_state, present, variant, version};
@@ -36,7 +36,7 @@ struct Node {
 
 /// List the registered nodes
 #[utoipa::path(get, path = "/v1/nodes", responses((status = OK, body = Nodes)))]
-pub async fn list_nodes(Extension(call): Extension<Call>) -> Reply<Nodes> {
+pub async fn list_nodes(call: Call) -> Reply<Nodes> {
     let listed = call.services.cluster.nodes(Default::default()).await?;
     let nodes = listed.nodes.into_iter().map(|node| Node {
         node_id: node.node_id,
@@ -75,10 +75,7 @@ pub struct StopQuery {
     params(StopQuery),
     responses((status = OK, body = StopCheck), (status = CONFLICT, body = StopCheck)),
 )]
-pub async fn can_stop_nodes(
-    Extension(call): Extension<Call>,
-    query: InQuery<StopQuery>,
-) -> Result<(StatusCode, Json<StopCheck>), ApiError> {
+pub async fn can_stop_nodes(call: Call, query: InQuery<StopQuery>) -> Result<(StatusCode, Json<StopCheck>), ApiError> {
     let StopQuery { nodes, zone, ignore_unknown } = query?.0;
     let split = |list: Option<String>| list.unwrap_or_default().split_terminator(',').map(str::to_owned).collect();
     let request = StopRequest { nodes: split(nodes), zones: split(zone), ignore_unknown: ignore_unknown == Some(true) };
@@ -117,7 +114,7 @@ struct Replica {
 
 /// List the groups and their replicas
 #[utoipa::path(get, path = "/v1/groups", responses((status = OK, body = Groups)))]
-pub async fn list_groups(Extension(call): Extension<Call>) -> Reply<Groups> {
+pub async fn list_groups(call: Call) -> Reply<Groups> {
     let listed = call.services.cluster.groups(Default::default()).await?;
     let replica = |replica: &v1::GroupReplica| Replica {
         node_id: replica.node_id,
@@ -160,7 +157,7 @@ struct AuditEntry {
 
 /// List audit events, newest first
 #[utoipa::path(get, path = "/v1/audit", params(AuditQuery), responses((status = OK, body = AuditEvents)))]
-pub async fn list_audit_events(Extension(call): Extension<Call>, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
+pub async fn list_audit_events(call: Call, query: InQuery<AuditQuery>) -> Reply<AuditEvents> {
     let query = query?.0;
     let request = v1::ListAuditEventsRequest { limit: limit(query.limit.unwrap_or(100), 10_000)?, timeout_ms: 0 };
     let listed = call.masked(call.services.cluster.audit_events(request)).await?;

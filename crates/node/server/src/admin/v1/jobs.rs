@@ -1,6 +1,6 @@
 //! Reads and changes jobs.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_catalog::job::JobEvent;
 use drover_report::json::{Key, Progress, present, variant};
 use drover_types::{Error, Reason};
@@ -109,7 +109,7 @@ pub struct Jobs {
 
 /// List jobs, newest first
 #[utoipa::path(get, path = "/v1/jobs", params(JobsQuery), responses((status = OK, body = Jobs)))]
-pub async fn list_jobs(Extension(call): Extension<Call>, query: InQuery<JobsQuery>) -> Reply<Jobs> {
+pub async fn list_jobs(call: Call, query: InQuery<JobsQuery>) -> Reply<Jobs> {
     let query = query?.0;
     let which = match query.state {
         None => Which::Unspecified,
@@ -136,7 +136,7 @@ pub struct JobPath {
 
 /// Get a job and its progress
 #[utoipa::path(get, path = "/v1/jobs/{job_id}", params(JobPath), responses((status = OK, body = Job)))]
-pub async fn get_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
+pub async fn get_job(call: Call, path: InPath<JobPath>) -> Reply<Job> {
     let request = v1::GetSplitJobRequest { job_id: path?.job_id, timeout_ms: 0 };
     let status = call.masked(call.services.distribution.jobs.get(request)).await?;
     Job::new(status.job, status.progress).map(Json)
@@ -144,25 +144,25 @@ pub async fn get_job(Extension(call): Extension<Call>, path: InPath<JobPath>) ->
 
 /// Pause a job
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/pause", params(JobPath), responses((status = OK, body = Job)))]
-pub async fn pause_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
+pub async fn pause_job(call: Call, path: InPath<JobPath>) -> Reply<Job> {
     change(&call, path?.job_id, JobEvent::Pause).await
 }
 
 /// Resume a paused job
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/resume", params(JobPath), responses((status = OK, body = Job)))]
-pub async fn resume_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
+pub async fn resume_job(call: Call, path: InPath<JobPath>) -> Reply<Job> {
     change(&call, path?.job_id, JobEvent::Resume).await
 }
 
 /// Continue a failed job from its existing copy
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/retry", params(JobPath), responses((status = OK, body = Job)))]
-pub async fn retry_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
+pub async fn retry_job(call: Call, path: InPath<JobPath>) -> Reply<Job> {
     change(&call, path?.job_id, JobEvent::Retry).await
 }
 
 /// Abandon a job, which keeps the range in its source group
 #[utoipa::path(post, path = "/v1/jobs/{job_id}/abandon", params(JobPath), responses((status = OK, body = Job)))]
-pub async fn abandon_job(Extension(call): Extension<Call>, path: InPath<JobPath>) -> Reply<Job> {
+pub async fn abandon_job(call: Call, path: InPath<JobPath>) -> Reply<Job> {
     change(&call, path?.job_id, JobEvent::Abandon).await
 }
 

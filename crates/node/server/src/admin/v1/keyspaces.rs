@@ -1,7 +1,8 @@
 //! Keyspaces and their adoptions.
 
+use axum::Json;
 use axum::http::StatusCode;
-use axum::{Extension, Json};
+use drover_catalog::keyspace::{KeyspaceCommand, ServedCommand};
 use drover_report::json::{Key, Keyspace, Keyspaces, Legacy};
 use drover_types::Reason;
 use drover_wire::proto::v1;
@@ -23,13 +24,13 @@ pub struct KeyspacePath {
 
 /// List the keyspaces with their sizes and adoptions
 #[utoipa::path(get, path = "/v1/keyspaces", responses((status = OK, body = Keyspaces)))]
-pub async fn list_keyspaces(Extension(call): Extension<Call>) -> Reply<Keyspaces> {
+pub async fn list_keyspaces(call: Call) -> Reply<Keyspaces> {
     Ok(Json(call.services.keyspaces.list(call.session.caller(), true, call.deadline(0)).await?.into()))
 }
 
 /// Get a keyspace
 #[utoipa::path(get, path = "/v1/keyspaces/{name}", params(KeyspacePath), responses((status = OK, body = Keyspace)))]
-pub async fn get_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+pub async fn get_keyspace(call: Call, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
     let name = path?.0.name;
     let all = call.services.keyspaces.list(call.session.caller(), true, call.deadline(0)).await?;
     let found = all.keyspaces.into_iter().find(|keyspace| keyspace.name == name);
@@ -40,9 +41,13 @@ pub(super) fn unknown(name: &str) -> ApiError {
     ApiError::refused(StatusCode::NOT_FOUND, "NOT_FOUND", &format!("there is no keyspace {name:?}"))
 }
 
+fn stamp(call: &Call, command: KeyspaceCommand) -> Change {
+    Change { request_id: call.request_id.clone(), actor: call.actor.clone(), command }
+}
+
 /// Changes the keyspace `name`. The service reports an unknown name like any other failed precondition.
-async fn change(call: &Call, name: String, change: Change) -> Reply<Keyspace> {
-    let mask = call.mask()?;
+async fn change(call: &Call, name: String, command: KeyspaceCommand) -> Reply<Keyspace> {
+    let (mask, change) = (call.mask()?, stamp(call, command));
     let result = call.services.keyspaces.change(change, call.deadline(0)).await.map(|changed| mask.apply(changed));
     if result.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition && !error.is_denial()) {
         let all = call.services.keyspaces.list(call.session.caller(), false, call.deadline(0)).await?;
@@ -66,7 +71,7 @@ pub struct CreateKeyspace {
 
 /// Create a keyspace
 #[utoipa::path(post, path = "/v1/keyspaces", request_body = CreateKeyspace, responses((status = OK, body = Keyspace)))]
-pub async fn create_keyspace(Extension(call): Extension<Call>, body: InBody<CreateKeyspace>) -> Reply<Keyspace> {
+pub async fn create_keyspace(call: Call, body: InBody<CreateKeyspace>) -> Reply<Keyspace> {
     let CreateKeyspace { name, prefix, adopt } = body?.0;
     if prefix == Some(Key::default()) {
         return Err(ApiError::invalid("the prefix is empty: leave it out to create an empty keyspace"));
@@ -95,24 +100,14 @@ pub struct AdoptKeyspace {
     request_body = Option<AdoptKeyspace>,
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn adopt_keyspace(
-    Extension(call): Extension<Call>,
-    path: InPath<KeyspacePath>,
-    body: InBody<AdoptKeyspace>,
-) -> Reply<Keyspace> {
+pub async fn adopt_keyspace(call: Call, path: InPath<KeyspacePath>, body: InBody<AdoptKeyspace>) -> Reply<Keyspace> {
     let AdoptKeyspace { max_pause_ms, max_bytes_per_second } = body?.0;
-    let pause = max_pause_ms.map(|ms| ms.0.try_into().map_err(|_| ApiError::invalid("max_pause_ms is too large")));
+    let pause = max_pause_ms.map(|ms| u32::try_from(ms.0).map_err(|_| ApiError::invalid("max_pause_ms is too large")));
     let rate = max_bytes_per_second
         .map(|rate| rate.0.parse().map_err(|_| ApiError::invalid("max_bytes_per_second is too large")));
-    let request = v1::AdoptKeyspaceRequest {
-        name: path?.0.name,
-        max_pause_ms: pause.transpose()?,
-        max_bytes_per_second: rate.transpose()?,
-        request_id: call.request_id.clone(),
-        actor: call.actor.clone(),
-        timeout_ms: 0,
-    };
-    change(&call, request.name.clone(), request.into()).await
+    let name = path?.0.name;
+    let (max_pause_ms, max_bytes_per_second) = (pause.transpose()?.map(u64::from), rate.transpose()?);
+    change(&call, name.clone(), KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second }).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -129,15 +124,9 @@ pub struct SetLegacy {
     request_body = SetLegacy,
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn set_keyspace_legacy(
-    Extension(call): Extension<Call>,
-    path: InPath<KeyspacePath>,
-    body: InBody<SetLegacy>,
-) -> Reply<Keyspace> {
+pub async fn set_keyspace_legacy(call: Call, path: InPath<KeyspacePath>, body: InBody<SetLegacy>) -> Reply<Keyspace> {
     let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
-    let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
-    let request = v1::SetKeyspaceLegacyRequest { name, refuse, request_id, actor, timeout_ms: 0 };
-    change(&call, request.name.clone(), request.into()).await
+    change(&call, name.clone(), KeyspaceCommand::SetLegacy { name, refuse }).await
 }
 
 /// Close a served keyspace to its protocol's clients; needs the role `admin`
@@ -147,10 +136,9 @@ pub async fn set_keyspace_legacy(
     params(KeyspacePath),
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn detach_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
-    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
-    let request = v1::DetachKeyspaceRequest { name, request_id, actor, timeout_ms: 0 };
-    change(&call, request.name.clone(), request.into()).await
+pub async fn detach_keyspace(call: Call, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let name = path?.0.name;
+    change(&call, name.clone(), KeyspaceCommand::Served(ServedCommand::Detach { name })).await
 }
 
 /// Open a served keyspace to its protocol's clients; needs the role `admin`
@@ -160,10 +148,10 @@ pub async fn detach_keyspace(Extension(call): Extension<Call>, path: InPath<Keys
     params(KeyspacePath),
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn attach_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
-    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
-    let request = v1::AttachKeyspaceRequest { name, request_id, actor, ..Default::default() };
-    change(&call, request.name.clone(), request.into()).await
+pub async fn attach_keyspace(call: Call, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let name = path?.0.name;
+    let attach = ServedCommand::Attach { name: name.clone(), restart: None, force: false };
+    change(&call, name, KeyspaceCommand::Served(attach)).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -182,15 +170,9 @@ pub struct SetHistory {
     request_body = SetHistory,
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn set_keyspace_history(
-    Extension(call): Extension<Call>,
-    path: InPath<KeyspacePath>,
-    body: InBody<SetHistory>,
-) -> Reply<Keyspace> {
-    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
-    let request =
-        v1::SetKeyspaceHistoryRequest { name, request_id, actor, history_ms: body?.0.history_ms.0, timeout_ms: 0 };
-    change(&call, request.name.clone(), request.into()).await
+pub async fn set_keyspace_history(call: Call, path: InPath<KeyspacePath>, body: InBody<SetHistory>) -> Reply<Keyspace> {
+    let (name, history_ms) = (path?.0.name, body?.0.history_ms.0);
+    change(&call, name.clone(), KeyspaceCommand::Served(ServedCommand::SetHistory { name, history_ms })).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -210,15 +192,9 @@ pub struct SetQuota {
     request_body = SetQuota,
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn set_keyspace_quota(
-    Extension(call): Extension<Call>,
-    path: InPath<KeyspacePath>,
-    body: InBody<SetQuota>,
-) -> Reply<Keyspace> {
-    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
-    let bytes = body?.0.bytes.map(|bytes| bytes.0);
-    let request = v1::SetKeyspaceQuotaRequest { name, bytes, request_id, actor, timeout_ms: 0 };
-    change(&call, request.name.clone(), request.into()).await
+pub async fn set_keyspace_quota(call: Call, path: InPath<KeyspacePath>, body: InBody<SetQuota>) -> Reply<Keyspace> {
+    let (name, bytes) = (path?.0.name, body?.0.bytes.map(|bytes| bytes.0));
+    change(&call, name.clone(), KeyspaceCommand::Served(ServedCommand::SetQuota { name, bytes })).await
 }
 
 /// Delete a keyspace with its keys, or the name of an alias; needs the role `admin`
@@ -228,10 +204,9 @@ pub async fn set_keyspace_quota(
     params(KeyspacePath),
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn drop_keyspace(Extension(call): Extension<Call>, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
-    let (name, request_id, actor) = (path?.0.name, call.request_id.clone(), call.actor.clone());
-    let request = v1::DropKeyspaceRequest { name, request_id, actor, timeout_ms: 0 };
-    change(&call, request.name.clone(), request.into()).await
+pub async fn drop_keyspace(call: Call, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+    let name = path?.0.name;
+    change(&call, name.clone(), KeyspaceCommand::Drop { name }).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -247,8 +222,7 @@ pub struct KeyspacePolicy {
     request_body = KeyspacePolicy,
     responses((status = OK, body = Keyspaces)),
 )]
-pub async fn set_keyspace_policy(Extension(call): Extension<Call>, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
-    let (adopt, request_id, actor) = (body?.0.adopt, call.request_id.clone(), call.actor.clone());
-    let request = v1::SetKeyspacePolicyRequest { adopt, request_id, actor, timeout_ms: 0 };
-    Ok(Json(call.mask()?.apply(call.services.keyspaces.change_policy(request.into(), call.deadline(0)).await?).into()))
+pub async fn set_keyspace_policy(call: Call, body: InBody<KeyspacePolicy>) -> Reply<Keyspaces> {
+    let change = stamp(&call, KeyspaceCommand::SetPolicy { adopt: body?.0.adopt });
+    Ok(Json(call.mask()?.apply(call.services.keyspaces.change_policy(change, call.deadline(0)).await?).into()))
 }

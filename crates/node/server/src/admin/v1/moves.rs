@@ -1,6 +1,6 @@
 //! Plans and starts moves.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_report::json::{Key, MovePlan};
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
@@ -88,7 +88,7 @@ impl Move {
 ///
 /// Returns as soon as the job exists.
 #[utoipa::path(post, path = "/v1/jobs", request_body = Move, responses((status = OK, body = Job)))]
-pub async fn start_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<Job> {
+pub async fn start_move(call: Call, body: InBody<Move>) -> Reply<Job> {
     let started = call
         .masked(call.services.distribution.jobs.start(call.session.caller(), body?.0.into_request(&call, false)))
         .await?;
@@ -97,7 +97,7 @@ pub async fn start_move(Extension(call): Extension<Call>, body: InBody<Move>) ->
 
 /// Check and estimate a move without starting it
 #[utoipa::path(post, path = "/v1/jobs/dry-run", request_body = Move, responses((status = OK, body = MovePlan)))]
-pub async fn dry_run_move(Extension(call): Extension<Call>, body: InBody<Move>) -> Reply<MovePlan> {
+pub async fn dry_run_move(call: Call, body: InBody<Move>) -> Reply<MovePlan> {
     let result = call
         .masked(call.services.distribution.jobs.start(call.session.caller(), body?.0.into_request(&call, true)))
         .await;

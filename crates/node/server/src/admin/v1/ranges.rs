@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_report::health::leader_of;
 use drover_report::json::{Key, present};
 use drover_types::{Error, Reason, RouteId};
@@ -58,7 +58,7 @@ impl From<v1::Route> for Route {
 
 /// List routes in key order
 #[utoipa::path(get, path = "/v1/routes", params(RoutesQuery), responses((status = OK, body = Routes)))]
-pub async fn list_routes(Extension(call): Extension<Call>, query: InQuery<RoutesQuery>) -> Reply<Routes> {
+pub async fn list_routes(call: Call, query: InQuery<RoutesQuery>) -> Reply<Routes> {
     let query = query?.0;
     let request = v1::ListRoutesRequest {
         start: query.start.unwrap_or_default().0,
@@ -114,7 +114,7 @@ struct GroupLoad {
 
 /// List the measured routes, busiest first
 #[utoipa::path(get, path = "/v1/hot-ranges", params(HotQuery), responses((status = OK, body = HotRanges)))]
-pub async fn list_hot_ranges(Extension(call): Extension<Call>, query: InQuery<HotQuery>) -> Reply<HotRanges> {
+pub async fn list_hot_ranges(call: Call, query: InQuery<HotQuery>) -> Reply<HotRanges> {
     let (limit, view) = (limit(query?.limit.unwrap_or(20), 10_000)?, call.services.nodes.view());
     let routes = view.front.coordinator().routes();
     if !routes.is_known() {

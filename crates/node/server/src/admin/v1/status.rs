@@ -1,6 +1,6 @@
 //! The caller, and the cluster's health.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_report::health::{Health, Observation, assess};
 use drover_report::json::{History, NodeReport, present};
 use drover_wire::encode_topology;
@@ -34,7 +34,7 @@ pub struct Session {
 
 /// Get the caller's name and rights; needs no role
 #[utoipa::path(get, path = "/v1/session", responses((status = OK, body = Session)))]
-pub async fn get_session(Extension(call): Extension<Call>) -> Reply<Session> {
+pub async fn get_session(call: Call) -> Reply<Session> {
     let who = call.session.caller().who_am_i().await?;
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
     let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
@@ -69,7 +69,7 @@ struct NodeStatus {
 ///
 /// The status code is 200 whatever the verdict.
 #[utoipa::path(get, path = "/v1/status", responses((status = OK, body = Status)))]
-pub async fn get_status(Extension(call): Extension<Call>) -> Reply<Status> {
+pub async fn get_status(call: Call) -> Reply<Status> {
     let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
     let view = services.nodes.view();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_front::metrics::latency_buckets;
 use drover_front::metrics::traffic::{INTERVAL_MS, SAMPLES, unix_ms};
 use drover_wire::proto::v1;
@@ -61,7 +61,7 @@ struct Requests {
 
 /// Get the cluster's throughput and latency over the last ten minutes
 #[utoipa::path(get, path = "/v1/traffic", responses((status = OK, body = Traffic)))]
-pub async fn get_traffic(Extension(call): Extension<Call>) -> Json<Traffic> {
+pub async fn get_traffic(call: Call) -> Json<Traffic> {
     let (nodes, now_ms) = (&call.services.nodes, unix_ms());
     let (mut histories, mut silent_nodes) = (vec![nodes.view().front.metrics().traffic.history()], Vec::new());
     let others = nodes.others();

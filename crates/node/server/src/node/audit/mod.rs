@@ -48,7 +48,7 @@ impl Exporter {
     /// Fails if the file cannot be opened. Starts from the oldest event if the cursor is missing, damaged or from before
     /// a recovery.
     pub fn open(path: PathBuf, data: Arc<DataDir>) -> Result<Self, NodeError> {
-        file::check(&path).map_err(|source| NodeError::Io { what: "cannot open log.audit_file", source })?;
+        file::check(&path).map_err(NodeError::io("cannot open log.audit_file"))?;
         let saved = fs::read_to_string(data.root().join(CURSOR)).unwrap_or_default();
         let cursor = saved.strip_prefix(&data.identity().cluster.to_string()).and_then(|seq| seq.trim().parse().ok());
         Ok(Self { path, data, cursor: cursor.unwrap_or(0), unwritten: String::new() })

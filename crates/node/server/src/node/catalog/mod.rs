@@ -30,12 +30,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::standby::ROUTE_LEASE;
-use drover_catalog::{CatalogRow, Meta, features};
+use drover_catalog::{Meta, features};
 use drover_coordinator::{Coordinator, RouteCache};
 use drover_raftgroup::Group;
 use drover_tls::Dialer;
 use drover_types::{ClusterId, NodeId};
-use drover_wire::CatalogPart;
 pub use founding::{create, creation, exists_elsewhere, founding_grants};
 use lost::HistoryCheck;
 use sources::{Position, Scope, is_current};
@@ -127,11 +126,8 @@ async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirm
 
 /// Reads the leader's counters. Returns `None` if no leader responds, or the catalog does not exist yet.
 pub async fn read_meta(coordinator: &Coordinator) -> Option<Box<Meta>> {
-    let rows = coordinator.catalog_rows(CatalogPart::Meta, 1, Instant::now() + CHECK_TIMEOUT).await;
-    match rows.inspect_err(|error| tracing::debug!(%error, "cannot read the catalog")).ok()?.into_iter().next() {
-        Some(CatalogRow::Meta(meta)) => Some(meta),
-        _ => None,
-    }
+    let meta = coordinator.read_meta(Instant::now() + CHECK_TIMEOUT).await;
+    meta.inspect_err(|error| tracing::debug!(%error, "cannot read the catalog")).ok()?
 }
 
 /// Keeps one watch on each node that [`sources::select`] names. Runs until it is dropped.

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_coordinator::{GroupDirectory, Replica};
+use drover_coordinator::GroupDirectory;
 use drover_datadir::{DataDir, durable, offline};
 use drover_report::health::StopRequest;
 use drover_wire::encode_topology;
@@ -32,11 +32,8 @@ pub struct Outdated(watch::Sender<Option<String>>);
 impl Outdated {
     /// Reads the decision of an earlier run. Blocks.
     pub fn load(root: &Path) -> io::Result<Self> {
-        let saved = match std::fs::read(root.join(offline::OUTDATED)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            read => Some(String::from_utf8_lossy(&read?).into_owned()),
-        };
-        Ok(Self(watch::Sender::new(saved)))
+        let saved = durable::if_exists(std::fs::read(root.join(offline::OUTDATED)))?;
+        Ok(Self(watch::Sender::new(saved.map(|why| String::from_utf8_lossy(&why).into_owned()))))
     }
 
     /// Returns the callback that decides whether the node keeps serving when a peer detects that it was restored.
@@ -72,10 +69,7 @@ impl Outdated {
 
 /// Whether a replica has formed a majority with other nodes, or followed a leader, since the node started.
 fn has_served(directory: &GroupDirectory) -> bool {
-    directory.replicas().into_iter().any(|(_, replica)| match replica {
-        Replica::Running(group) => group.raft().voter_ids().count() > 1 && group.last_contact().is_some(),
-        Replica::Starting | Replica::Stopped(_) => false,
-    })
+    directory.all_running().any(|(_, group)| group.raft().voter_ids().count() > 1 && group.last_contact().is_some())
 }
 
 /// Evaluates `drover node can-stop` for the groups of this node.

@@ -37,19 +37,9 @@ type OnJoin = Box<dyn FnOnce(&Config, &Arc<Nodes>, &Arc<PeerPool>) + Send + Sync
 
 /// An optional port that accepts connections.
 pub(crate) struct Started {
-    listener: Listener,
-    on_join: OnJoin,
-}
-
-impl Started {
-    pub fn listener(&self) -> Listener {
-        self.listener.clone()
-    }
-
+    pub listener: Listener,
     /// Connects the port to the running node.
-    pub fn join(self, config: &Config, nodes: &Arc<Nodes>, peers: &Arc<PeerPool>) {
-        (self.on_join)(config, nodes, peers);
-    }
+    pub on_join: OnJoin,
 }
 
 /// For a port that needs nothing of the cluster but its keyspaces.

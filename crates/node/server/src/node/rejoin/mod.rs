@@ -33,7 +33,7 @@ use super::reversion::OUTDATED;
 use super::{NodeError, OpenLog, Ports, duplicate, open_raftlog, seeds};
 use crate::lifecycle::Shutdown;
 use crate::listen::Incoming;
-use crate::status::{Check, Readiness};
+use crate::status::Check;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The one kind of damage that an unmounted volume looks like.
@@ -77,7 +77,7 @@ pub(super) async fn open_log(
         finding.observe(grade, started.elapsed());
         let action = |is_dispensable| decide(Subject::ClosedLog { is_dispensable }, &finding);
         if let (Action::GiveUpLog, Some(survey)) = (action(survey.is_some()), survey) {
-            let failed = |source| NodeError::Io { what: "cannot replace the Raft log", source };
+            let failed = NodeError::io("cannot replace the Raft log");
             blocking::here(|| give_up(data, survey, &text)).map_err(failed)?;
             let log = open_raftlog(config, data, opener()).await?;
             blocking::here(|| log_reset::finish(data.root())).map_err(failed)?;
@@ -98,7 +98,7 @@ pub(super) async fn open_log(
                 let message = format!("{text}; waiting to rejoin ({obstacle}); {ADVICE}");
                 if message != last_message {
                     tracing::warn!("{message}");
-                    ports.readiness.set(Waiting(message.clone()));
+                    ports.readiness.set(Check::new("start", false, &message));
                     last_message = message;
                 }
                 tokio::time::sleep(pause).await;
@@ -145,7 +145,7 @@ pub(super) fn without_advice(error: &LogError) -> String {
 
 /// Says why the log in `root` cannot be trusted, as far as that shows without opening it.
 pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<Evidence>, NodeError> {
-    let failed = |source| NodeError::Io { what: "cannot examine the data directory", source };
+    let failed = NodeError::io("cannot examine the data directory");
     let proof = |text| Ok(Some(Evidence { grade: Grade::Proof, text }));
     match std::fs::read(root.join(offline::REVERTED)) {
         Ok(evidence) => return proof(String::from_utf8_lossy(&evidence).trim().to_owned()),
@@ -209,13 +209,4 @@ async fn refuse_connections(port: &mut Incoming) -> ! {
         Incoming::Simulated(incoming) => while incoming.next().await.is_some() {},
     }
     std::future::pending().await
-}
-
-/// Tells `/readyz` why the node waits.
-struct Waiting(String);
-
-impl Readiness for Waiting {
-    fn checks(&self) -> Vec<Check> {
-        vec![Check::new("start", false, &self.0)]
-    }
 }

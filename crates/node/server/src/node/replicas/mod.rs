@@ -27,8 +27,8 @@ pub use bootstrap::founding;
 use bootstrap::voters;
 use drover_catalog::{CatalogCommand, Version, features};
 use drover_config::{Config, ReadMode};
-use drover_coordinator::oracle::{OracleClient, OracleOptions, VoterClocks};
-use drover_coordinator::{Coordinator, GroupDirectory, Replica};
+use drover_coordinator::oracle::{OracleClient, OracleOptions};
+use drover_coordinator::{Coordinator, GroupDirectory};
 use drover_datadir::disk::DiskState;
 use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{DataDir, RecordState, ReplicaRecords};
@@ -99,8 +99,6 @@ pub struct TimeParts {
     /// The timestamp source for groups.
     pub timestamps: SharedTimestamps,
     pub wall: Arc<dyn WallClock>,
-    /// The wall clocks of the other nodes.
-    pub voter_clocks: Arc<dyn VoterClocks>,
     /// Detects that the machine was suspended.
     pub clock_lead: ClockLead,
 }
@@ -173,7 +171,7 @@ impl Replicas {
                 election_ms: millis(config.raft.election_max + config.raft.election_min),
             },
             migrator: config.migrator_options(),
-            disk: parts.service.disk(),
+            disk: parts.nodes.view().disk.clone(),
             creation: if joins { None } else { Some(catalog::creation(config, version)?) },
             parts,
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
@@ -208,7 +206,7 @@ impl Replicas {
     /// Starts all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as
     /// stopped and does not affect the others.
     pub async fn start(self: &Arc<Self>, stop: &CancellationToken) {
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).follow_absences()));
+        super::spawn_until(stop, Arc::clone(self).follow_absences());
         let opened = self.parts.records.all().into_iter().map(|(group, record)| async move {
             match record.state {
                 RecordState::Removing => {
@@ -222,9 +220,9 @@ impl Replicas {
             }
         });
         futures::future::join_all(opened).await;
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).delete_replaced()));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).stop_unknown_groups()));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).yield_if_unreachable()));
+        super::spawn_until(stop, Arc::clone(self).delete_replaced());
+        super::spawn_until(stop, Arc::clone(self).stop_unknown_groups());
+        super::spawn_until(stop, Arc::clone(self).yield_if_unreachable());
         let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
         if options.promised_ms > options.election_max_ms {
             tokio::spawn(async move {
@@ -244,16 +242,18 @@ impl Replicas {
         let trackers: BTreeMap<GroupId, RpcTracker> =
             self.opened.lock().iter().map(|(group, opened)| (*group, opened.rpcs.clone())).collect();
         let trackers = &trackers;
-        let stopped = self.parts.directory.replicas().into_iter().map(|(id, replica)| async move {
-            if let Replica::Running(group) = replica {
-                self.parts.service.withdraw(id);
-                if let Some(rpcs) = trackers.get(&id) {
-                    rpcs.drain().await;
-                }
-                group.shutdown().await;
-                if let Err(error) = group.fsm().flush().await {
-                    tracing::warn!(group = %id, %error, "the replica's state was not flushed; the next start replays the log");
-                }
+        let stopped = self.parts.directory.all_running().map(|(id, group)| async move {
+            self.parts.service.withdraw(id);
+            if let Some(rpcs) = trackers.get(&id) {
+                rpcs.drain().await;
+            }
+            group.shutdown().await;
+            if let Err(error) = group.fsm().flush().await {
+                tracing::warn!(
+                    group = %id,
+                    %error,
+                    "the replica's state was not flushed; the next start replays the log"
+                );
             }
         });
         futures::future::join_all(stopped).await;

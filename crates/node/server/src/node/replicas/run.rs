@@ -160,7 +160,7 @@ impl Replicas {
         self.parts.service.deliver(id, record.id, Arc::new(endpoint));
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
-            let (wall, others) = (Arc::clone(&self.parts.time.wall), Arc::clone(&self.parts.time.voter_clocks));
+            let (wall, others) = (Arc::clone(&self.parts.time.wall), Arc::clone(&self.parts.nodes));
             let oracle = Oracle::new(Arc::clone(&group), wall, Some(others), self.oracle.clone());
             self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
             self.parts.time.oracle.attach(&oracle);

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_coordinator::Replica;
 use drover_raftgroup::Group;
 use drover_types::NodeId;
 use openraft::async_runtime::WatchReceiver;
@@ -37,10 +36,7 @@ impl Successors<'_> {
 impl Replicas {
     /// The groups that this node leads.
     pub(super) fn led(&self) -> impl Iterator<Item = Arc<Group>> {
-        self.parts.directory.replicas().into_iter().filter_map(|(_, replica)| match replica {
-            Replica::Running(group) if group.is_leader() => Some(group),
-            Replica::Running(_) | Replica::Starting | Replica::Stopped(_) => None,
-        })
+        self.parts.directory.all_running().map(|(_, group)| group).filter(|group| group.is_leader())
     }
 
     /// Whether this node leads a group.

@@ -31,7 +31,7 @@ use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error};
 pub(crate) use forward::Sender;
 
 use crate::planner::{Inputs, PlannerDriver};
-use crate::services::command::{actor, deadline, invalid, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, has_changed, invalid, request_id, unexpected_reply};
 use crate::status::Nodes;
 
 pub(crate) struct BalanceService {
@@ -72,19 +72,15 @@ impl BalanceService {
     }
 
     pub async fn set(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
-        if request.name.replace('-', "_") == LEADER_ZONES {
-            return self.set_leader_zones(request).await;
-        }
-        let (setting, value) = policy_text::parse(&request.name, &request.value)?;
-        let (id, command) = (request_id(&request.request_id)?, PlacementCommand::SetPolicy { setting, value });
-        changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
-    }
-
-    async fn set_leader_zones(&self, request: v1::SetPolicyRequest) -> Result<v1::BalanceChange, Error> {
+        let kind = if request.name.replace('-', "_") == LEADER_ZONES {
+            let zones = request.value.split_terminator(',').map(|zone| zone.trim().to_owned());
+            CatalogCommandKind::LeaderZones(zones.collect())
+        } else {
+            let (setting, value) = policy_text::parse(&request.name, &request.value)?;
+            CatalogCommandKind::Placement(PlacementCommand::SetPolicy { setting, value })
+        };
         let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
-        let zones = request.value.split_terminator(',').map(|zone| zone.trim().to_owned()).collect();
-        let front = &self.nodes.view().front;
-        changed(front.run_catalog(id, actor(request.actor), CatalogCommandKind::LeaderZones(zones), deadline).await?)
+        changed(self.nodes.view().front.run_catalog(id, actor(request.actor), kind, deadline).await?)
     }
 
     async fn pin(&self, request: v1::ChangeGroupRequest) -> Result<v1::BalanceChange, Error> {
@@ -231,8 +227,5 @@ fn refusal(why: String) -> Error {
 }
 
 fn changed(reply: CatalogReply) -> Result<v1::BalanceChange, Error> {
-    match reply {
-        CatalogReply::Done { changed } => Ok(v1::BalanceChange { changed }),
-        other => Err(unexpected_reply(&other)),
-    }
+    Ok(v1::BalanceChange { changed: has_changed(reply)? })
 }

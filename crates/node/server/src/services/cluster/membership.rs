@@ -28,12 +28,7 @@ impl ClusterService {
     pub(crate) async fn nodes(&self, request: v1::ListNodesRequest) -> Result<v1::ListNodesResponse, Error> {
         let coordinator = self.front.coordinator();
         let deadline = deadline(request.timeout_ms);
-        let meta =
-            coordinator.catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().find_map(|row| match row {
-                CatalogRow::Meta(meta) => Some(meta),
-                _ => None,
-            });
-        let Some(meta) = meta else { return Ok(v1::ListNodesResponse::default()) };
+        let Some(meta) = coordinator.read_meta(deadline).await? else { return Ok(v1::ListNodesResponse::default()) };
         let mut held: BTreeMap<NodeId, Vec<u64>> = BTreeMap::new();
         for group in groups(coordinator, deadline).await? {
             for node in group.replicas.keys() {

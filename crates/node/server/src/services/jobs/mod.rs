@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::{JobEvent, JobOptions, JobPhase, SplitJob};
-use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, RequestId};
+use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow};
 use drover_front::Front;
 use drover_types::{Error, GroupId, Interval, JobId};
 use drover_wire::proto::v1;
@@ -43,7 +43,7 @@ pub struct Jobs {
     front: Arc<Front>,
     nodes: Arc<Nodes>,
     /// Defaults for the options that a request omits.
-    defaults: JobOptions,
+    pub defaults: JobOptions,
 }
 
 impl Jobs {
@@ -52,14 +52,16 @@ impl Jobs {
         Self { front, nodes, defaults }
     }
 
-    async fn execute(
-        &self,
-        id: RequestId,
-        actor: String,
-        kind: CatalogCommandKind,
-        deadline: Instant,
-    ) -> Result<v1::SplitJob, Error> {
-        match self.front.run_catalog(id, actor, kind, deadline).await? {
+    /// Evaluates a command without logging it. Returns its job if the command would change anything.
+    async fn changed_job(&self, command: CatalogCommand, deadline: Instant) -> Result<Option<Box<SplitJob>>, Error> {
+        match self.front.coordinator().dry_run(command.request_id, command.actor, command.kind, deadline).await? {
+            (CatalogReply::Job(job), true) => Ok(Some(job)),
+            _ => Ok(None),
+        }
+    }
+
+    async fn execute(&self, command: CatalogCommand, deadline: Instant) -> Result<v1::SplitJob, Error> {
+        match self.front.run_catalog(command.request_id, command.actor, command.kind, deadline).await? {
             CatalogReply::Job(job) => Ok(encode_job(&job)),
             other => Err(unexpected_reply(&other)),
         }
@@ -117,20 +119,15 @@ impl Jobs {
         request: v1::ChangeSplitJobRequest,
         event: JobEvent,
     ) -> Result<v1::ChangeSplitJobResponse, Error> {
-        let (id, actor, deadline) =
-            (request_id(&request.request_id)?, actor(request.actor), deadline(request.timeout_ms));
-        let is_retry = event == JobEvent::Retry;
+        let (deadline, is_retry) = (deadline(request.timeout_ms), event == JobEvent::Retry);
         let kind = CatalogCommandKind::JobEvent { job: JobId(request.job_id), epoch: None, event };
-        if is_retry {
-            // Free space may have shrunk since the job failed.
-            let evaluated = self.front.coordinator().dry_run(id, actor.clone(), kind.clone(), deadline).await?;
-            if let (CatalogReply::Job(job), true) = evaluated {
-                let (spaces, left) = self.target_space(job.target, Some(job.id), deadline).await?;
-                check_space(job.target, left, &spaces)?;
-            }
+        let command = CatalogCommand::new(request_id(&request.request_id)?, actor(request.actor), kind);
+        // Free space may have shrunk since the job failed.
+        if is_retry && let Some(job) = self.changed_job(command.clone(), deadline).await? {
+            let (spaces, left) = self.target_space(job.target, Some(job.id), deadline).await?;
+            check_space(job.target, left, &spaces)?;
         }
-        let job = self.execute(id, actor, kind, deadline).await?;
-        Ok(v1::ChangeSplitJobResponse { job: Some(job) })
+        Ok(v1::ChangeSplitJobResponse { job: Some(self.execute(command, deadline).await?) })
     }
 
     pub async fn adjust(&self, request: v1::AdjustSplitJobRequest) -> Result<v1::ChangeSplitJobResponse, Error> {

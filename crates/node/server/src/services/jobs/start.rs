@@ -2,7 +2,8 @@
 
 use std::time::Instant;
 
-use drover_catalog::{CatalogCommandKind, CatalogReply, RequestId};
+use drover_catalog::job::SplitJob;
+use drover_catalog::{CatalogCommand, CatalogCommandKind, RequestId};
 use drover_front::Caller;
 use drover_report::hidden::StandIn;
 use drover_types::{Error, GroupId, Reason};
@@ -31,11 +32,11 @@ impl Jobs {
             let plan = Some(self.plan(&request, deadline).await?);
             return Ok(v1::StartSplitMigrationResponse { job: None, plan });
         }
-        let (id, actor) = (request_id(&request.request_id)?, actor(request.actor.clone()));
+        let id = request_id(&request.request_id)?;
         let kind = CatalogCommandKind::StartJob(self.start_command(&request, deadline).await?);
-        self.check_start(id, actor.clone(), kind.clone(), deadline).await?;
-        let job = self.execute(id, actor, kind, deadline).await?;
-        Ok(v1::StartSplitMigrationResponse { job: Some(job), plan: None })
+        let command = CatalogCommand::new(id, actor(request.actor), kind);
+        self.check_start(command.clone(), deadline).await?;
+        Ok(v1::StartSplitMigrationResponse { job: Some(self.execute(command, deadline).await?), plan: None })
     }
 
     /// Checks that the caller may name the bounds, and replaces the stand-ins of hidden ones.
@@ -59,31 +60,19 @@ impl Jobs {
     }
 
     /// Checks a command that starts a job, and the space for its copy. A retry of an applied request passes.
-    pub async fn check_start(
-        &self,
-        id: RequestId,
-        actor: String,
-        kind: CatalogCommandKind,
-        deadline: Instant,
-    ) -> Result<(), Error> {
-        if let (CatalogReply::Job(job), true) = self.evaluate_start(id, actor, kind, deadline).await? {
+    pub async fn check_start(&self, command: CatalogCommand, deadline: Instant) -> Result<(), Error> {
+        if let Some(job) = self.evaluate_start(command, deadline).await? {
             let size = self.size(job.source, &job.interval, deadline).await?;
             check_space(job.target, size, &self.target_space(job.target, None, deadline).await?.0)?;
         }
         Ok(())
     }
 
-    /// Evaluates a start command without logging it. Returns the catalog's reply and whether the command would change
-    /// anything. Also probes the target's leader, because the catalog tracks live nodes but not stopped replicas.
-    async fn evaluate_start(
-        &self,
-        id: RequestId,
-        actor: String,
-        kind: CatalogCommandKind,
-        deadline: Instant,
-    ) -> Result<(CatalogReply, bool), Error> {
-        let evaluated = self.front.coordinator().dry_run(id, actor, kind, deadline).await?;
-        if let (CatalogReply::Job(job), true) = &evaluated {
+    /// Like [`Self::changed_job`], for a start. Also probes the target's leader, because the catalog tracks live nodes
+    /// but not stopped replicas.
+    async fn evaluate_start(&self, command: CatalogCommand, deadline: Instant) -> Result<Option<Box<SplitJob>>, Error> {
+        let evaluated = self.changed_job(command, deadline).await?;
+        if let Some(job) = &evaluated {
             let now = Instant::now();
             // Allow half of the time for an election, and keep the rest for responding to the client.
             let timeout = deadline.saturating_duration_since(now) / 2;
@@ -119,8 +108,8 @@ impl Jobs {
         (plan.start, plan.end) = (interval.start().clone(), interval.end().as_key().cloned());
         let route = self.front.coordinator().routes().current().route(start.route).cloned();
         let kind = CatalogCommandKind::StartJob(start);
-        let id = RequestId(rand::rng().random());
-        let evaluated = self.evaluate_start(id, actor(request.actor.clone()), kind, deadline).await;
+        let command = CatalogCommand::new(RequestId(rand::rng().random()), actor(request.actor.clone()), kind);
+        let evaluated = self.evaluate_start(command, deadline).await;
         let Some(route) = route.filter(|route| route.interval.covers(&interval)) else {
             // Estimates need a range that lies within one route.
             return evaluated.map(drop);

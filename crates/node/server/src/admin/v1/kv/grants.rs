@@ -1,6 +1,6 @@
 //! The keys that the caller may use, so that the console offers nothing else.
 
-use axum::{Extension, Json};
+use axum::Json;
 use drover_catalog::keyspace::KeyspaceState;
 use drover_report::json::Key;
 use drover_types::protocols::Protocol;
@@ -43,7 +43,7 @@ struct KeyRange {
 
 /// List the key ranges that the caller's grants cover
 #[utoipa::path(get, path = "/v1/kv/grants", responses((status = OK, body = Grants)))]
-pub async fn get_grants(Extension(call): Extension<Call>) -> Reply<Grants> {
+pub async fn get_grants(call: Call) -> Reply<Grants> {
     let permissions = call.session.caller().refreshed_permissions().await?;
     let map = call.coordinator().routes().current();
     let named = map.keyspaces().iter().filter(|one| one.state != KeyspaceState::Dropping);

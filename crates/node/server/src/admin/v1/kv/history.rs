@@ -1,6 +1,5 @@
 //! The retained versions of a key.
 
-use axum::Extension;
 use axum::response::Response;
 use drover_types::{Change, Versioned};
 use serde::{Deserialize, Serialize};
@@ -37,7 +36,7 @@ struct KeyHistory {
 
 /// List the retained versions of a key
 #[utoipa::path(get, path = "/v1/kv/history", params(HistoryQuery), responses((status = OK, body = KeyHistory)))]
-pub async fn get_history(Extension(call): Extension<Call>, query: InQuery<HistoryQuery>) -> Result<Response, ApiError> {
+pub async fn get_history(call: Call, query: InQuery<HistoryQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
     let (key, rows) = (query.key.0, limit(query.limit.unwrap_or(20), 100)?);
     call.coordinator().limits().check_key(&key)?;

@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use axum::Extension;
 use axum::response::Response;
 use bytes::Bytes;
 use drover_coordinator::cursor::Cursor;
@@ -56,7 +55,7 @@ struct Listing {
 ///
 /// Leaves out what the caller may not read.
 #[utoipa::path(get, path = "/v1/kv/list", params(ListQuery), responses((status = OK, body = Listing)))]
-pub async fn list_keys(Extension(call): Extension<Call>, query: InQuery<ListQuery>) -> Result<Response, ApiError> {
+pub async fn list_keys(call: Call, query: InQuery<ListQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
     let mut walk = Walk {
         whole: Interval::prefix(query.prefix.unwrap_or_default().0),

@@ -1,6 +1,5 @@
 //! The data of a served keyspace as its clients know it, under `/v1/objects`.
 
-use axum::Extension;
 use axum::response::Response;
 use bytes::Bytes;
 use drover_report::json::{Key, present};
@@ -61,7 +60,7 @@ struct ObjectList {
 
 /// List the objects that the caller may read, in the order of their names
 #[utoipa::path(get, path = "/v1/objects", params(ListQuery), responses((status = OK, body = ObjectList)))]
-pub async fn list_objects(Extension(call): Extension<Call>, query: InQuery<ListQuery>) -> Result<Response, ApiError> {
+pub async fn list_objects(call: Call, query: InQuery<ListQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
     let (names, (at, cursor)) =
         (Interval::prefix(query.prefix.unwrap_or_default().0), position(query.at, query.cursor)?);
@@ -113,7 +112,7 @@ struct ObjectEntry {
 
 /// Read an object and a page of its content, without receiving any message
 #[utoipa::path(get, path = "/v1/objects/read", params(ReadQuery), responses((status = OK, body = ObjectContent)))]
-pub async fn read_object(Extension(call): Extension<Call>, query: InQuery<ReadQuery>) -> Result<Response, ApiError> {
+pub async fn read_object(call: Call, query: InQuery<ReadQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
     let (item, (at, cursor)) = (query.item.unwrap_or_default().0, position(query.at, query.cursor)?);
     let limit = limit(query.limit.unwrap_or(100), 1_000)?;
@@ -166,10 +165,7 @@ struct ObjectVersion {
 
 /// List the retained versions of an object or an item
 #[utoipa::path(get, path = "/v1/objects/history", params(HistoryQuery), responses((status = OK, body = ObjectHistory)))]
-pub async fn get_object_history(
-    Extension(call): Extension<Call>,
-    query: InQuery<HistoryQuery>,
-) -> Result<Response, ApiError> {
+pub async fn get_object_history(call: Call, query: InQuery<HistoryQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
     let (item, limit) = (query.item.unwrap_or_default().0, limit(query.limit.unwrap_or(20), 100)?);
     let at = match query.at {

@@ -1,6 +1,5 @@
 //! Gets and scans.
 
-use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
 use drover_front::Page;
@@ -36,7 +35,7 @@ pub struct GetQuery {
     params(GetQuery),
     responses((status = OK, content((KeyVersion = "application/json"), ("application/octet-stream")))),
 )]
-pub async fn get_key(Extension(call): Extension<Call>, query: InQuery<GetQuery>) -> Result<Response, ApiError> {
+pub async fn get_key(call: Call, query: InQuery<GetQuery>) -> Result<Response, ApiError> {
     let GetQuery { key: QueryKey(key), keyspace, at, raw } = query?.0;
     let store = Store::open(call, keyspace.as_deref()).await?;
     match store.reader().at(at.map(|at| at.0)).get(key.clone()).await? {
@@ -81,7 +80,7 @@ struct KeyPage {
 
 /// Scan a prefix or a range
 #[utoipa::path(get, path = "/v1/kv/scan", params(ScanQuery), responses((status = OK, body = KeyPage)))]
-pub async fn scan_keys(Extension(call): Extension<Call>, query: InQuery<ScanQuery>) -> Result<Response, ApiError> {
+pub async fn scan_keys(call: Call, query: InQuery<ScanQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
     let interval = match (query.prefix, query.start, query.end) {
         (Some(prefix), None, None) => Interval::prefix(prefix.0),

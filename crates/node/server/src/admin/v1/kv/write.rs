@@ -1,8 +1,8 @@
 //! Puts and deletes, which `expect` turns into a compare-and-set.
 
+use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
-use axum::{Extension, Json};
 use bytes::Bytes;
 use drover_front::{Answer, Received, Request};
 use drover_types::{Error, Outcome, Reason, Update, WriteKind};
@@ -59,7 +59,7 @@ pub struct Written {
     request_body(content = Option<String>, content_type = "application/octet-stream"),
     responses((status = OK, body = Written)),
 )]
-pub async fn put_key(Extension(call): Extension<Call>, query: InQuery<PutQuery>, body: Body) -> Reply<Written> {
+pub async fn put_key(call: Call, query: InQuery<PutQuery>, body: Body) -> Reply<Written> {
     let PutQuery { key: QueryKey(key), keyspace, expect, ttl_ms } = query?.0;
     if ttl_ms == Some(0) {
         return Err(ApiError::invalid("ttl_ms is 0: leave it out for a value that never expires"));
@@ -77,7 +77,7 @@ pub async fn put_key(Extension(call): Extension<Call>, query: InQuery<PutQuery>,
 ///
 /// Succeeds if the key has no value.
 #[utoipa::path(delete, path = "/v1/kv", params(DeleteQuery), responses((status = OK, body = Written)))]
-pub async fn delete_key(Extension(call): Extension<Call>, query: InQuery<DeleteQuery>) -> Reply<Written> {
+pub async fn delete_key(call: Call, query: InQuery<DeleteQuery>) -> Reply<Written> {
     let DeleteQuery { key: QueryKey(key), keyspace, expect } = query?.0;
     let kind = match expect {
         Some(Expect(expect)) => WriteKind::CompareAndSet { key, expect, update: Update::Delete },
