@@ -277,7 +277,7 @@ impl Group {
                 let pause = match self.housekeeping_round(&leadership, grants, floor, &mut records).await {
                     // With a backlog the leader works half the time, because clients could outpace a fixed rate.
                     Ok(true) => began.elapsed().min(interval),
-                    Ok(false) => interval,
+                    Ok(false) => interval.saturating_sub(began.elapsed()),
                     Err(error) => {
                         tracing::debug!(group = %self.id, %error, "leader housekeeping failed; retrying");
                         Duration::from_millis(100)
@@ -323,11 +323,17 @@ impl Group {
         if !leadership.is_asleep() {
             self.advance_txn_horizon(leadership, horizon, deadline).await?;
         }
-        let mut has_backlog = false;
-        for (records, horizon) in records.iter_mut().zip([now, horizon]) {
-            has_backlog |= self.remove_records(leadership, records, horizon).await?;
-        }
-        Ok(has_backlog)
+        // Spread the removals over one interval. In a burst they would take most of apply's time, and clients that use
+        // many groups would nearly always find one of them stalled. A scan or a backlog must not wait.
+        let [outcomes, txns] = records;
+        let pages = outcomes.due.divide(now).zip(txns.due.divide(horizon));
+        let (outcome_pages, txn_pages) =
+            pages.filter(|(outcomes, txns)| *outcomes.max(txns) < RECORD_PAGES_PER_ROUND).unwrap_or_default();
+        let (outcomes_remain, txns_remain) = tokio::try_join!(
+            self.remove_records(leadership, outcomes, now, outcome_pages),
+            self.remove_records(leadership, txns, horizon, txn_pages)
+        )?;
+        Ok(outcomes_remain || txns_remain)
     }
 
     /// Advances the safe point to the end of the retention period, or to a lower floor. Every new safe point
@@ -411,13 +417,22 @@ impl Group {
 
     /// Removes the records that are due at `horizon`, and returns whether more remain. The horizon is logged first, so
     /// the operations that the records belong to are refused from then on.
+    /// The first `pages` pages take one interval.
     async fn remove_records(
         &self,
         leadership: &Leadership,
         records: &mut Records,
         horizon: Timestamp,
+        pages: usize,
     ) -> Result<bool, Error> {
-        for _ in 0..RECORD_PAGES_PER_ROUND {
+        let began = tokio::time::Instant::now();
+        for page in 0..RECORD_PAGES_PER_ROUND {
+            if (1..pages).contains(&page) {
+                let turn = began + self.options.housekeeping_interval.mul_f64(page as f64 / pages as f64);
+                if leadership.over.run_until_cancelled(tokio::time::sleep_until(turn)).await.is_none() {
+                    return Ok(false);
+                }
+            }
             if records.removal.is_none() {
                 if !records.due.has_page(&self.fsm, horizon) {
                     return Ok(false);

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use drover_mvcc::{RecordKind, RecordPosition};
 use drover_types::Timestamp;
 
-use super::PAGE_RECORDS;
 use crate::read::MAX_LISTED_KEY_BYTES;
 
 /// A scan finds the records that did not fit, this long after the first is due. It is the default lifetime of a
@@ -48,10 +47,14 @@ impl List {
         self.seconds.first_key_value().is_some_and(|(first, _)| *first < second(horizon))
     }
 
-    /// Removes a page of due names, and returns them in the order of the store.
-    pub fn take_due(&mut self, horizon: Timestamp) -> Vec<RecordPosition> {
+    pub fn count_due(&self, horizon: Timestamp) -> usize {
+        self.seconds.range(..second(horizon)).map(|(_, (headers, _))| headers.len()).sum()
+    }
+
+    /// Removes up to `limit` due names, and returns them in the order of the store.
+    pub fn take_due(&mut self, horizon: Timestamp, limit: usize) -> Vec<RecordPosition> {
         let (mut page, mut freed) = (Vec::new(), 0);
-        while self.has_due(horizon) && page.len() < PAGE_RECORDS && freed < MAX_LISTED_KEY_BYTES {
+        while self.has_due(horizon) && page.len() < limit && freed < MAX_LISTED_KEY_BYTES {
             let mut first = self.seconds.first_entry().expect("a second is due");
             let (headers, bytes) = first.get_mut();
             let (kind, key_bytes, name_bytes) = headers.pop().expect("an empty second is removed");
@@ -99,7 +102,7 @@ mod tests {
             list.push(ms(due), &at);
         }
         assert_eq!((list.has_due(ms(1_499)), list.scan_at), (false, ms(3_000 + SCAN_DELAY_MS)));
-        assert_eq!(list.take_due(ms(2_000)), [at]);
+        assert_eq!(list.take_due(ms(2_000), 10), [at]);
         drop(list);
         assert_eq!(FREE.load(Relaxed), 40);
     }

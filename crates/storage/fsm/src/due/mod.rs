@@ -28,6 +28,10 @@ static FREE_BYTES: AtomicUsize = AtomicUsize::new(MIN_BUDGET_BYTES);
 static FREE_UNFINISHED_BYTES: AtomicUsize = AtomicUsize::new(MIN_BUDGET_BYTES);
 /// The most records that one call reads or returns.
 const PAGE_RECORDS: usize = 2_000;
+/// A smaller page would cost more for its log entry than for its records.
+const MIN_PAGE_RECORDS: usize = 200;
+/// The number of pages that [`DueRecords::divide`] aims at.
+const PAGES: usize = 100;
 
 /// The records that a [`DueRecords`] finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,13 +73,15 @@ pub struct DueRecords {
     list: Arc<Mutex<List>>,
     /// Where the running scan continues.
     resume: Option<RecordPosition>,
+    /// The size of a page of listed records.
+    page_records: usize,
     reads: u64,
 }
 
 impl DueRecords {
     /// Starts with a scan.
     pub fn new(class: RecordClass) -> Self {
-        Self { class, list: Arc::new(Mutex::new(class.new_list())), resume: None, reads: 0 }
+        Self { class, list: Arc::new(Mutex::new(class.new_list())), resume: None, page_records: PAGE_RECORDS, reads: 0 }
     }
 
     /// Lets the lists of this process take at least `bytes`.
@@ -92,6 +98,15 @@ impl DueRecords {
     /// Schedules a scan. The caller needs one if it could not handle a page.
     pub fn rescan(&self) {
         self.list.lock().scan_at = Timestamp::ZERO;
+    }
+
+    /// Divides the records that are due at `horizon` into small pages, because clients wait while apply removes one.
+    /// Returns their number, or `None` if only a scan can tell.
+    pub fn divide(&mut self, horizon: Timestamp) -> Option<usize> {
+        let list = self.list.lock();
+        let due = list.count_due(horizon);
+        self.page_records = due.div_ceil(PAGES).clamp(MIN_PAGE_RECORDS, PAGE_RECORDS);
+        (self.resume.is_none() && horizon < list.scan_at).then(|| due.div_ceil(self.page_records))
     }
 
     /// Whether there is another page at `horizon`. Call it before each page. It reads nothing from the store.
@@ -159,7 +174,7 @@ impl DueRecords {
         if self.resume.is_none() {
             let mut list = self.list.lock();
             if horizon < list.scan_at {
-                return Ok(list.take_due(horizon));
+                return Ok(list.take_due(horizon, self.page_records));
             }
             // Apply lists a record after it has written it, so the scan sees everything that this forgets.
             *list = self.class.new_list();

@@ -50,6 +50,21 @@ async fn under_steady_writes_each_record_is_named_when_it_is_due_and_none_is_rea
     assert_eq!(next.reads(), 2 * 59);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn listed_records_are_divided_into_small_pages() {
+    let mut machine = Machine::new().await;
+    let (mut due, horizon) = (DueRecords::new(RecordClass::Idempotency), ts(5 * SECOND));
+    assert!(take(&mut due, &machine, 0).is_empty());
+    let write = |n: u64| once(10 + n, put("k", ""), &format!("id{n}"), if n < 450 { SECOND } else { 9 * SECOND });
+    machine.command(Command::Write((0..500).map(write).collect())).await;
+    assert_eq!(due.divide(horizon), Some(3));
+    let sizes = [(); 3].map(|()| match due.next_removal(&machine.handle, horizon).unwrap() {
+        Some(Command::RemoveRecords(names)) => names.len(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!((sizes, due.has_page(&machine.handle, horizon)), ([200, 200, 50], false));
+}
+
 /// One log entry removes all records of a page, and that entry must fit in one message.
 #[tokio::test(flavor = "multi_thread")]
 async fn records_under_one_long_key_are_removed_in_small_pages() {
