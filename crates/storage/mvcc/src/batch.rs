@@ -366,8 +366,14 @@ impl<'a> Batch<'a> {
     /// Returns the lock on a row.
     pub fn lock(&self, shard: ShardId, key: &LogicalKey) -> Result<Option<Bytes>, StoreError> {
         let row = key_prefix(shard, key);
-        if !self.locks.contains_key(&row) && self.store.derived().locks.lacks(&row, self.began_at) {
-            return Ok(None);
+        if !self.locks.contains_key(&row) && !self.is_hidden(&row) {
+            let known = &self.store.derived().locks;
+            if known.lacks(&row, self.began_at) {
+                return Ok(None);
+            }
+            if let Some(lock) = known.current(&row) {
+                return Ok(Some(lock));
+            }
         }
         self.get(Family::Locks, &self.locks, &row)
     }

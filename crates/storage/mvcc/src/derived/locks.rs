@@ -1,5 +1,6 @@
 //! An in-memory list of a store's locked keys, which saves scanning for them. Locks are few and brief, but each leaves
-//! a RocksDB tombstone that a scan must step over until a compaction.
+//! a RocksDB tombstone that a scan must step over until a compaction. Small locks are kept whole, because apply reads
+//! each again to resolve it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -12,6 +13,9 @@ use crate::bounds::PhysicalRange;
 /// Beyond this many bytes of keys, as during a large transaction, the list is incomplete.
 const MAX_BYTES: usize = 512 << 10;
 const KEY_BYTES: usize = 96;
+/// The memory of one lock that is kept whole, and of all.
+const MAX_LOCK_BYTES: usize = 2 << 10;
+const MAX_WHOLE_BYTES: usize = 512 << 10;
 /// How many released locks stay listed, for the snapshots that still have them.
 const MAX_RELEASED: usize = 256;
 const NEVER: Sequence = Sequence(u64::MAX);
@@ -24,11 +28,15 @@ pub(crate) struct LockKeys {
     bytes: usize,
     /// The list has every lock of the snapshots from this one on.
     complete_from: Sequence,
+    /// Some of the locks that the store has now.
+    whole: BTreeMap<Vec<u8>, Bytes>,
+    whole_bytes: usize,
 }
 
 impl Default for LockKeys {
     fn default() -> Self {
-        Self { keys: BTreeMap::new(), released: VecDeque::new(), held: 0, bytes: 0, complete_from: NEVER }
+        let (keys, released, whole) = Default::default();
+        Self { keys, released, held: 0, bytes: 0, complete_from: NEVER, whole, whole_bytes: 0 }
     }
 }
 
@@ -39,6 +47,7 @@ impl LockKeys {
     /// restart or an overflow, it becomes complete again once the unlisted locks are released.
     pub fn written(&mut self, locks: &BTreeMap<Vec<u8>, Option<Bytes>>, count: Option<u64>, sequence: Sequence) {
         for (key, lock) in locks {
+            self.keep_whole(key, lock.as_ref());
             match (self.keys.get_mut(&key[..]), lock.is_some()) {
                 (Some(released), true) => self.held += u64::from(std::mem::replace(released, NEVER) != NEVER),
                 (Some(released), false) if *released == NEVER => {
@@ -61,6 +70,22 @@ impl LockKeys {
             }
         }
         self.complete_from = if count == Some(self.held) { self.complete_from.min(sequence) } else { NEVER };
+    }
+
+    fn keep_whole(&mut self, key: &[u8], lock: Option<&Bytes>) {
+        let size = |lock: &Bytes| KEY_BYTES + key.len() + lock.len();
+        self.whole_bytes -= self.whole.remove(key).as_ref().map_or(0, size);
+        if let Some(lock) = lock
+            && size(lock) <= MAX_LOCK_BYTES.min(MAX_WHOLE_BYTES - self.whole_bytes)
+        {
+            self.whole_bytes += size(lock);
+            self.whole.insert(key.to_vec(), lock.clone());
+        }
+    }
+
+    /// The lock that `key` has after the last batch, if it is kept whole.
+    pub fn current(&self, key: &[u8]) -> Option<Bytes> {
+        self.whole.get(key).cloned()
     }
 
     /// Whether `key` certainly has no lock in `snapshot`.

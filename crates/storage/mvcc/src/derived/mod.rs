@@ -6,7 +6,7 @@
 //! | `recent` | the keys and timestamps of the last writes | a watch after a change of leader or owner |
 //! | `cache` | each key's newest [`VersionHead`], in ranges of large values | scans that need no whole values |
 //! | `runs` | the ranges whose keys are mostly deleted or expired | scans, validation and range deletes |
-//! | `locks` | the keys of the locks | the same |
+//! | `locks` | the keys of the locks, and small locks whole | the same, and resolutions |
 //! | `usage` | the live bytes of chosen ranges | quotas |
 //!
 //! # Invariants
