@@ -160,7 +160,11 @@ impl Connection {
         // The mode starts the planner, which should see the other values by then.
         changes.sort_by_key(|(name, _)| *name == "mode");
         for (name, value) in changes {
-            retry!(self.client.set_balance_policy(name, value, &self.actor))?;
+            match retry!(self.client.set_balance_policy(name, value, &self.actor)) {
+                // Below version 0.8 a cluster derives nothing, so it keeps its own value.
+                Err(error) if value == "auto" && error.reason == Reason::FailedPrecondition => {}
+                result => drop(result?),
+            }
         }
         Ok(())
     }

@@ -148,7 +148,10 @@ async fn a_table_and_its_index_end_in_one_group_unless_one_is_pinned() {
     crate::upgrade::cluster_version(&client, crate::upgrade::OWN_VERSION).await;
     for value in ["1MiB", "auto"] {
         set_policy(&client, &[("group_bytes", value)]).await;
-        assert_eq!(cli.text("balance show").await.contains("(now auto)"), value == "auto");
+        // Backups copy this value.
+        let settings = client.balance_policy().await.unwrap().settings;
+        assert_eq!(settings.iter().any(|setting| setting.value == "auto"), value == "auto");
+        assert_eq!(cli.text("balance show").await.contains("(now "), value == "auto");
     }
     eventually("the size that the planner uses", same_size).await;
     set_policy(&client, QUICK).await;

@@ -48,14 +48,17 @@ impl BalanceService {
             let bytes = group_bytes(&policy, &self.nodes.all().await);
             policy.values.insert(PolicySetting::GroupBytes, bytes);
         }
-        let setting = |&setting: &PolicySetting| v1::BalanceSetting {
-            name: setting.name().to_owned(),
-            value: policy_text::format(setting, policy.get(setting)),
-            number: policy.get(setting),
-            description: match setting {
-                PolicySetting::GroupBytes if is_derived => format!("{} (now auto)", setting.about()),
-                _ => setting.about().to_owned(),
-            },
+        let setting = |&setting: &PolicySetting| {
+            let (number, about) = (policy.get(setting), setting.about());
+            let text = policy_text::format(setting, number);
+            // A restore or a standby copies the value, and must derive a size for its own disks.
+            let (value, description) = match setting {
+                PolicySetting::GroupBytes if is_derived => {
+                    (policy_text::AUTO.to_owned(), format!("{about} (now {text})"))
+                }
+                _ => (text, about.to_owned()),
+            };
+            v1::BalanceSetting { name: setting.name().to_owned(), value, number, description }
         };
         let leader_zones = v1::BalanceSetting {
             name: LEADER_ZONES.to_owned(),

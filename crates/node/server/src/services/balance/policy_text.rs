@@ -11,7 +11,7 @@ use crate::services::invalid;
 /// Maximum length of a name or a value.
 const MAX_TEXT_BYTES: usize = 64;
 /// The value that lets the planner derive a setting.
-const AUTO: &str = "auto";
+pub const AUTO: &str = "auto";
 
 /// Parses a setting's name and value.
 ///
