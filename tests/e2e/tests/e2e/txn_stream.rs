@@ -83,6 +83,8 @@ async fn a_node_runs_a_transaction_again_and_any_node_settles_it() {
     let mut run = Run::open(&stub).await;
     assert!(!settle(run.write("late", put("lost")).await.unwrap().token).await.unwrap().into_inner().committed);
     assert!(run.commit().await.unwrap().run_again);
+    // Repeating only the commit must not look like a success.
+    assert_eq!(run.commit().await.unwrap_err().code(), Code::InvalidArgument);
     assert_eq!(client.get("late").await, Ok(None));
 
     // A scan of large values takes several responses.

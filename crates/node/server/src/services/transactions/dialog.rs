@@ -104,7 +104,8 @@ impl Dialog<'_> {
             return Err(failure);
         }
         self.kept = Kept::default();
-        if self.first.is_none() {
+        let mut must_start_over = self.first.is_none();
+        if must_start_over {
             self.send(v1::RunResponse { run_again: true, ..Default::default() }).await?;
         }
         loop {
@@ -123,8 +124,15 @@ impl Dialog<'_> {
                     self.keep(1, bytes)?;
                     txn.ack_feed(token);
                 }
+                // An empty run would commit, and the client would think that the discarded writes had.
+                Step::Commit(_) if must_start_over => {
+                    let message = "after run_again, send the transaction's reads and writes again before the commit; \
+                                   nothing was changed";
+                    return Err(Error::definite(Reason::InvalidArgument, message));
+                }
                 Step::Commit(_) => return Ok(()),
             }
+            must_start_over = false;
             // The token needs the snapshot, and so does the commit.
             if txn.start_ts().is_none() && txn.primary().is_some() {
                 txn.start_at(backend.fresh_timestamp(self.due.saturating_duration_since(Instant::now())).await?);
