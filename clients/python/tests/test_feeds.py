@@ -223,6 +223,20 @@ def test_lost_responses_change_no_result(proxied, proxy):
     assert (proxied.get("0"), proxied.drop_feed("f")) == (b"2", True)
 
 
+def test_a_feed_skips_nothing_after_another_has_failed_their_transaction(db):
+    with db.feed("f", prefix="a") as kept, db.feed("dropped", prefix="a") as dropped:
+        db.put("a1", "1")
+        assert kept.poll(TIMEOUT) == dropped.poll(TIMEOUT)
+        db.drop_feed("dropped")
+        with pytest.raises(FeedNotFoundError), db.begin() as txn:
+            txn.put("z", "1")
+            kept.ack(txn)
+            dropped.ack(txn)
+        db.put("a2", "2")
+        with pytest.raises(RuntimeError, match="would skip them"):
+            kept.poll(TIMEOUT)
+
+
 def test_an_unknown_ack_is_repeated_and_an_unknown_commit_is_settled(proxied, proxy):
     with proxied.feed("f", start="a") as feed:
         assert write_pair(proxied) == feed.poll(TIMEOUT)

@@ -49,7 +49,7 @@ class Transaction:
         # Tokens by the name of their feed.
         self._feed_acks: dict[str, bytes] = {}
         self._has_acknowledged = False
-        # Set if it has certainly not committed, unless a feed was the cause.
+        # Set if it has certainly not committed, unless its only feed was the cause.
         self._has_failed = False
         self._read_keys: set[bytes] = set()
         self._read_spans: list[Span] = []
@@ -242,7 +242,8 @@ class Committing:
         try:
             await self._txn._commit()
         except DefiniteError as error:
-            self._txn._has_failed = not isinstance(error, FeedError)
+            # The error does not say which of several feeds it is about.
+            self._txn._has_failed = not isinstance(error, FeedError) or len(self._txn._feed_acks) > 1
             raise
 
 
