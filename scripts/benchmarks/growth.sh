@@ -5,7 +5,8 @@
 #   SIZES="3 6 9"          numbers of nodes, ascending from 3 to at most 9
 #   MILLICORES=100         each node's quota; all nodes and the clients must fit the machine
 #   ROWS="get put tenants bank"    mixes of `drover bench`; `tenants` is `bank` within each of TENANTS=36 ranges
-#   ROUNDS=3               measurements of each figure, of SECONDS_EACH=3
+#   ROUNDS=3               measurements of each figure, of SECONDS_EACH=4
+#   AGED=true              first run each workload until its records expire as fast as they are written
 #   REST_SECONDS=15        time without a change after which the cluster counts as settled
 #   SETTLE_SECONDS=150     time after which a workload is measured although the cluster has not settled
 #   POLICY="interval=2s group_cooldown=6s leader_cooldown=5s"    and statistics windows of WINDOW=1s
@@ -19,7 +20,8 @@ MILLICORES="${MILLICORES:-100}"
 ALL_ROWS="get put tenants bank"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
-SECONDS_EACH="${SECONDS_EACH:-3}"
+SECONDS_EACH="${SECONDS_EACH:-4}"
+AGED="${AGED:-true}"
 REST_SECONDS="${REST_SECONDS:-15}"
 SETTLE_SECONDS="${SETTLE_SECONDS:-150}"
 POLICY="${POLICY:-interval=2s group_cooldown=6s leader_cooldown=5s}"
@@ -28,12 +30,15 @@ KEYS="${KEYS:-20000}"
 ACCOUNTS="${ACCOUNTS:-5000}"
 TENANTS="${TENANTS:-36}"
 WITH_ETCD="${WITH_ETCD:-true}"
-export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}"
+export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}" DROVER_TXN_MAX_AGE_MS=20s
 source "$ROOT/scripts/benchmarks/lib/results.sh"
 source "$ROOT/scripts/benchmarks/lib/quota.sh"
 declare -A LABELS=([get]=gets [put]=puts [tenants]="transfers within a tenant" [bank]="random transfers")
 # The least gain on nine nodes. At every size, it is 0.9.
 declare -A MARKS=([get]=2.5 [put]=2.5 [tenants]=2 [bank]=0.9)
+# Removing a request's record is a part of its cost, which a new cluster does not pay yet. A put's record lasts for the
+# timeout and two minutes, and a transaction's for `txn.max_age_ms`.
+declare -A AGE_SECONDS=([put]=150 [tenants]=30 [bank]=30)
 # By ROW:NODES, the data groups, and whether the planner was still acting.
 declare -A LAYOUT
 
@@ -44,7 +49,7 @@ exec_load() {
     [[ "$2" != tenants ]] || mix=(--mix bank --tenants "$TENANTS")
     # A transfer costs many times as much as a put, and more clients would only queue and conflict.
     [[ "${mix[1]}" != bank ]] || clients=$(((clients + 3) / 4))
-    exec "$DROVER" --timeout 60s --json bench --target "$1" "${mix[@]}" --seconds "$3" --warm-up 1s --no-prefill \
+    exec "$DROVER" --timeout 20s --json bench --target "$1" "${mix[@]}" --seconds "$3" --warm-up 1s --no-prefill \
         --clients "$clients" --keys "$KEYS" --accounts "$ACCOUNTS"
 }
 
@@ -108,6 +113,7 @@ run_drover() {
         start_planned
         fill drover
         eventually drover balance pause
+        [[ "$AGED" != true || ! -v "AGE_SECONDS[$row]" ]] || generate drover "$row" "${AGE_SECONDS[$row]}" >/dev/null
         [[ "$(data_groups)" == 1 ]] || die "the planner split the only group before the first measurement"
         measure drover "$row" base
         eventually drover balance resume
@@ -180,7 +186,7 @@ report_marks() {
 check_rows
 [[ "$SIZES " =~ ^(3 )?(4 )?(5 )?(6 )?(7 )?(8 )?(9 )?$ ]] || die "SIZES must ascend from 3 to at most 9"
 ((${SIZES##* } * MILLICORES <= 500 * $(nproc))) || die "the nodes would leave the clients under half of the CPUs; lower MILLICORES"
-[[ "$WITH_ETCD" =~ ^(true|false)$ ]] || die "WITH_ETCD must be true or false"
+[[ "$WITH_ETCD $AGED" =~ ^(true|false)\ (true|false)$ ]] || die "WITH_ETCD and AGED must be true or false"
 has_row get || has_row put || WITH_ETCD=false
 ! "$WITH_ETCD" || scripts/setup --etcd
 create_cgroups "${SIZES##* }"
