@@ -164,8 +164,7 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
             let known = "get KEY, scan START [END] [LIMIT], put KEY VALUE, delete KEY, delete-range START END, \
                          increment KEY [BY], snapshot get|scan ..., expect KEY VALUE, expect-absent KEY";
             return Err(UsageError(format!(
-                "{name:?} with {} words after it; expected one of: {known}",
-                words.len() - 1
+                "{name:?} is unknown or has the wrong arguments; expected one of: {known}"
             )));
         }
     })

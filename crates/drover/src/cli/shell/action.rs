@@ -158,7 +158,17 @@ impl Action {
             Action::Show | Action::Commit | Action::Abort => Needs::Transaction,
             // An external command would run outside the open transaction.
             Action::Begin { .. } | Action::External(_) => Needs::NoTransaction,
-            _ => Needs::Nothing,
+            Action::Get { .. }
+            | Action::Scan(..)
+            | Action::Count { .. }
+            | Action::Settle { .. }
+            | Action::Status
+            | Action::WatchStatus(_)
+            | Action::TxnList
+            | Action::TxnStatus { .. }
+            | Action::TxnResolve { .. }
+            | Action::Help(_)
+            | Action::Quit => Needs::Nothing,
         }
     }
 
