@@ -60,10 +60,12 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Drop { name, owner } => {
             let (client, settle) = (global.connect().await?, Settle::Check("feed list".to_owned()));
             let dropped = change(settle, client.drop_feed(&name, owner.as_deref(), &global.actor())).await?;
-            let text = if dropped {
-                format!("dropped {name}")
-            } else {
-                format!("there is no feed {name}; nothing was changed")
+            let text = match (dropped, owner) {
+                (true, _) => format!("dropped {name}"),
+                (false, Some(_)) => format!("that user has no feed {name}; nothing was changed"),
+                (false, None) => {
+                    format!("you have no feed {name}; nothing was changed; use --owner for another user's")
+                }
             };
             global.print(output, &text, json!({ "name": name, "dropped": dropped }))?;
         }

@@ -12,6 +12,7 @@
 //! - A position never falls, and the catalog's timestamp never passes it.
 //! - A row is written only after its feed is in the catalog, and deleted only after the feed is dropped or broken.
 
+#[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod position;
@@ -21,7 +22,7 @@ mod upkeep;
 use drover_catalog::feed::Feed;
 use drover_types::{Detail, Error, Reason};
 pub use position::{Position, Token};
-pub use upkeep::{FeedStatus, HISTORY_LOST};
+pub use upkeep::{FeedStatus, HISTORY_LOST, KEYSPACE_DROPPED};
 
 /// The error for a feed that cannot continue.
 pub fn broken(feed: &Feed, why: &str) -> Error {

@@ -19,6 +19,8 @@ use crate::keyspace::{Layout, Sender};
 
 /// Why a feed is broken if a group no longer has its history. Only a lack of space makes a group give that up.
 pub const HISTORY_LOST: &str = "its history was collected when a disk ran short of space";
+/// Why a feed is broken if its keyspace no longer exists.
+pub const KEYSPACE_DROPPED: &str = "its keyspace was dropped";
 
 /// A feed and how far its consumer has come.
 #[derive(Debug, Clone)]
@@ -128,7 +130,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> Result<Option<&'static str>, Error> {
         let layout = match Layout::new(routes, feed.keyspace) {
-            Err(error) if error.reason == Reason::FailedPrecondition => return Ok(Some("its keyspace was dropped")),
+            Err(error) if error.reason == Reason::FailedPrecondition => return Ok(Some(KEYSPACE_DROPPED)),
             layout => layout?,
         };
         let Some(spans) = layout.spans(&feed.keys).ok().filter(|_| at >= layout.legacy_since(&feed.keys)) else {

@@ -37,8 +37,10 @@ use crate::{Front, Session};
 pub struct FeedRequest {
     /// Its name among the caller's feeds.
     pub name: String,
+    /// The keyspace in which to create it, and in which it must be.
+    pub keyspace: KeyspaceId,
     /// The keys with which to create it, and which it must have.
-    pub keys: Option<(KeyspaceId, Interval)>,
+    pub keys: Option<Interval>,
     /// Whether a new feed begins with the current rows.
     pub initial: bool,
     /// Whether events include the previous value.
@@ -80,13 +82,13 @@ impl Session {
             let name = FeedName { owner: self.caller().name().unwrap_or_default().to_owned(), name: request.name };
             name.check().map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))?;
             let resumed = request.resume.map(|bytes| Token::parse(&bytes, coordinator.limits().key_bytes)).transpose()?;
-            let wanted = request.keys.filter(|_| resumed.is_none());
+            let (keyspace, wanted) = (request.keyspace, request.keys.filter(|_| resumed.is_none()));
             // A standby has no position to store, and a stopped cluster may have been replaced.
             if coordinator.check_sender(Sender::Native, KeyspaceId::FEEDS).is_err() {
                 Sender::Native.check_standby(coordinator.confirmed_routes(deadline).await?.keyspaces().standby())?;
             }
             let mut found = find(front, &name, deadline).await?;
-            if let (None, Some((keyspace, keys))) = (&found, wanted.clone()) {
+            if let (None, Some(keys)) = (&found, wanted.clone()) {
                 let at = coordinator.next_timestamp(deadline).await?;
                 let new = Feed { name: name.clone(), id: rand::random(), keyspace, keys, at, initial: request.initial, broken: None };
                 self.create_feed(front, new, deadline).await?;
@@ -94,7 +96,7 @@ impl Session {
             }
             let feed = found.ok_or_else(feeds::not_found)?;
             coordinator.check_feed(&feed, deadline).await?;
-            if wanted.is_some_and(|(keyspace, keys)| (keyspace, &keys) != (feed.keyspace, &feed.keys)) {
+            if resumed.is_none() && (keyspace != feed.keyspace || wanted.is_some_and(|keys| keys != feed.keys)) {
                 let message = format!(
                     "feed {} exists with other keys or in another keyspace; nothing was changed; see `drover feed list`",
                     name.name

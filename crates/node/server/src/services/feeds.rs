@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drover_catalog::feed::{FeedCommand, FeedName};
 use drover_catalog::{CatalogCommandKind, CatalogReply, HoldCommand, RequestId, features};
 use drover_config::Config;
-use drover_coordinator::feeds::FeedStatus;
+use drover_coordinator::feeds::{FeedStatus, KEYSPACE_DROPPED};
 use drover_front::budget::Charge;
 use drover_front::{Caller, FeedBatch, FeedRequest, Front, Operation, Privilege, Session};
 use drover_types::{Error, Interval, KeyspaceId};
@@ -43,8 +43,8 @@ pub(super) fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error>
         Some(Keys::Range(range)) => Some(decode_key_range(Some(range))?),
         None => None,
     };
-    let (keys, resume) = (keys.map(|keys| (KeyspaceId(keyspace_id), keys)), (!resume.is_empty()).then_some(resume));
-    Ok(FeedRequest { name, keys, initial, previous, resume })
+    let (keyspace, resume) = (KeyspaceId(keyspace_id), (!resume.is_empty()).then_some(resume));
+    Ok(FeedRequest { name, keyspace, keys, initial, previous, resume })
 }
 
 fn encode(FeedBatch { events, token, resolved, initial, created }: FeedBatch) -> v1::FeedBatch {
@@ -87,6 +87,8 @@ impl FeedsService {
                 KeyspaceId(id) => routes.keyspaces().get(id).map(|keyspace| keyspace.name.as_str()),
             };
             let is_visible = keyspace.is_some() && permissions.keys.of(feed.keyspace).read.covers(&feed.keys);
+            // The catalog records this cause only at its next check of the feeds.
+            let broken = feed.broken.as_deref().or(keyspace.is_none().then_some(KEYSPACE_DROPPED));
             response.feeds.push(v1::FeedInfo {
                 name: feed.name.name.clone(),
                 owner: feed.name.owner.clone(),
@@ -94,8 +96,8 @@ impl FeedsService {
                 range: is_visible.then(|| encode_key_range(&feed.keys)),
                 position_ts: position.ts().raw(),
                 lag_ms: lag.as_millis() as u64,
-                initial: position.next_row.is_some() && feed.broken.is_none(),
-                broken: feed.broken.clone().unwrap_or_default(),
+                initial: position.next_row.is_some() && broken.is_none(),
+                broken: broken.unwrap_or_default().to_owned(),
             });
         }
         Ok(response)

@@ -18,6 +18,26 @@ async fn wait_broken(client: &Client, name: &str, cause: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_feed_opens_only_in_its_keyspace_and_breaks_with_it() {
+    let (_cluster, client, cli) = start(one_node()).await;
+    for name in ["acme", "beta"] {
+        client.create_keyspace(name, KeyspaceOptions::default(), "test").await.unwrap();
+    }
+    let (acme, beta) = (client.keyspace("acme").await.unwrap(), client.keyspace("beta").await.unwrap());
+    let mut feed = acme.feed(query("f", "")).await.unwrap();
+    acme.put("secret", "1").await.unwrap();
+    for other in [&beta, &client] {
+        let error = other.feed(FeedQuery::existing("f")).await.unwrap_err();
+        assert!(error.message.contains("in another keyspace"), "{error}");
+    }
+    assert_eq!(keys(&next_events(&mut feed).await.events), ["secret"]);
+    feed.ack().await.unwrap();
+
+    cli.text("keyspace drop acme --yes").await;
+    wait_broken(&client, "f", "its keyspace was dropped").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forgotten_feed_breaks_and_frees_its_history_while_an_idle_one_goes_on() {
     let (cluster, client, cli) = start(forgetful_node().set("watch.feed_max_lag_ms", "5s")).await;
     let mut idle = client.feed(query("idle", "quiet/")).await.unwrap();
