@@ -173,6 +173,13 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::RunsCatchUp,
     Guard::RunsOnlyForLaterReads,
     Guard::HeldKeyspacesKept,
+    // No mutant reads a feed, or overflows a counter.
+    Guard::FeedConsumerChecked,
+    Guard::FeedRowValidated,
+    Guard::FeedBatchAppliedOnce,
+    Guard::FeedWaitsForAck,
+    Guard::FeedHistoryChecked,
+    Guard::TxnSumChecked,
 ];
 
 #[test]

@@ -440,8 +440,8 @@ mod tests {
     fn an_invalid_line_reports_its_number() {
         for (text, part) in [
             ("get a\nfrobnicate b", "line 2: \"frobnicate\""),
-            ("put", "line 1: \"put\" with 0 words"),
-            ("get a b", "line 1: \"get\" with 2 words"),
+            ("put", "line 1: \"put\" is unknown or has the wrong"),
+            ("get a b", "line 1: \"get\" is unknown or has the wrong"),
             ("scan z a", "line 1:"),
             ("BEGIN", "one transaction"),
             ("scan a z many", "\"many\" is not a number of rows"),
