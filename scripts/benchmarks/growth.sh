@@ -9,7 +9,7 @@
 #   AGED=true              first run each workload until its records expire as fast as they are written
 #   REST_SECONDS=15        time without a change after which the cluster counts as settled
 #   SETTLE_SECONDS=150     time after which a workload is measured although the cluster has not settled
-#   POLICY="interval=2s group_cooldown=6s leader_cooldown=5s"    and statistics windows of WINDOW=1s
+#   POLICY="interval=2s group_cooldown=6s leader_cooldown=5s merge_after=60s"    and statistics windows of WINDOW=1s
 #   WITH_ETCD=true         `false` omits etcd
 #   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=5000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
 
@@ -24,13 +24,15 @@ SECONDS_EACH="${SECONDS_EACH:-4}"
 AGED="${AGED:-true}"
 REST_SECONDS="${REST_SECONDS:-15}"
 SETTLE_SECONDS="${SETTLE_SECONDS:-150}"
-POLICY="${POLICY:-interval=2s group_cooldown=6s leader_cooldown=5s}"
+POLICY="${POLICY:-interval=2s group_cooldown=6s leader_cooldown=5s merge_after=60s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
 ACCOUNTS="${ACCOUNTS:-5000}"
 TENANTS="${TENANTS:-36}"
 WITH_ETCD="${WITH_ETCD:-true}"
-export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}" DROVER_TXN_MAX_AGE_MS=20s
+export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}"
+# A move copies a range's history too. Ten minutes of it would take a node with so little CPU many minutes.
+export DROVER_STORAGE_GC_RETENTION_MS=20s DROVER_TXN_MAX_AGE_MS=20s
 source "$ROOT/scripts/benchmarks/lib/results.sh"
 source "$ROOT/scripts/benchmarks/lib/quota.sh"
 declare -A LABELS=([get]=gets [put]=puts [tenants]="transfers within a tenant" [bank]="random transfers")

@@ -228,10 +228,8 @@ def test_a_feed_skips_nothing_after_another_has_failed_their_transaction(db):
         db.put("a1", "1")
         assert kept.poll(TIMEOUT) == dropped.poll(TIMEOUT)
         db.drop_feed("dropped")
-        with pytest.raises(FeedNotFoundError), db.begin() as txn:
-            txn.put("z", "1")
-            kept.ack(txn)
-            dropped.ack(txn)
+        with pytest.raises(FeedNotFoundError):
+            db.transaction(lambda txn: (txn.put("z", "1"), kept.ack(txn), dropped.ack(txn)))
         db.put("a2", "2")
         with pytest.raises(RuntimeError, match="would skip them"):
             kept.poll(TIMEOUT)
