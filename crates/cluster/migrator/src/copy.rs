@@ -79,9 +79,18 @@ impl RoundEnd {
     }
 }
 
-/// The end of the pacing delay after the last chunk. It carries over between rounds.
+/// What a round leaves for the next one.
+#[derive(Default)]
+pub(crate) struct Carryover {
+    delay: PacingDelay,
+    /// An unfinished export of tracked writes, with the request that it continues. The source reads megabytes ahead,
+    /// and on a busy node that takes longer than a round. A new export for each round would discard most of its work.
+    pub(crate) export: Option<(ExportRequest, NodeId, Chunks)>,
+}
+
+/// The end of the pacing delay after the last chunk.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct PacingDelay(Option<Instant>);
+struct PacingDelay(Option<Instant>);
 
 impl PacingDelay {
     /// Starts a `delay` after a chunk that finished at `ended`.
@@ -99,9 +108,8 @@ impl Round<'_> {
     /// Copies until no rows are left, the round reaches its end, or `interrupted` signals a change to the job. Reports
     /// progress to `on_progress`.
     ///
-    /// Three arguments carry state between rounds. `delay` is the outstanding pacing delay. `size` is the chunk size,
-    /// which adapts to latency except in the closing round. `marks` identify tracked writes that the copy already
-    /// covers.
+    /// Three arguments carry state between rounds: `carryover`, the chunk `size`, which adapts to latency except in the
+    /// closing round, and the `marks` that identify tracked writes that the copy already covers.
     ///
     /// # Errors
     /// The source or target is unreachable or rejects a chunk. The driver then observes the job again.
@@ -109,7 +117,7 @@ impl Round<'_> {
     pub(crate) async fn run(
         self,
         measures: &mut Measurements,
-        delay: &mut PacingDelay,
+        carryover: &mut Carryover,
         size: &mut ChunkSize,
         marks: &mut Arc<CopyMarks>,
         interrupted: impl Future<Output = ()>,
@@ -117,6 +125,9 @@ impl Round<'_> {
     ) -> Result<RoundResult, Error> {
         let mut request =
             self.export_request(if self.close.is_some() { self.options.chunk_bytes } else { size.bytes() });
+        let Carryover { delay, export } = carryover;
+        let unfinished = export.take().filter(|(continued, ..)| *continued == request);
+        let mut is_inherited = unfinished.is_some();
         tokio::pin!(interrupted);
         if matches!(request.rows, ExportRows::Tracked { .. }) && self.close.is_none() {
             // Wait before exporting. Writes made while a chunk waits spill into the next one, and finally into the
@@ -128,9 +139,18 @@ impl Round<'_> {
             }
         }
         let mut began = Instant::now();
-        let (mut node, mut chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
+        let (mut node, mut chunks) = match unfinished {
+            Some((_, node, chunks)) => (node, chunks),
+            None => self.cluster.export(&request, self.prefer, self.lag).await?,
+        };
         loop {
             let mut batch = self.read(&mut chunks, request.budget.bytes).await?;
+            if is_inherited && batch.last().is_none_or(|last| last.done) {
+                // That export may have ended long ago. Read its last batch again, with the rows written since.
+                is_inherited = false;
+                (node, chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
+                continue;
+            }
             let Some(done) = batch.last().map(|exported| exported.done) else { return Ok(RoundResult::Finished) };
             if let ChunkRows::Tracked { from, to, .. } = batch[batch.len() - 1].chunk.rows
                 && from == to
@@ -173,7 +193,14 @@ impl Round<'_> {
             began = Instant::now();
             *delay =
                 PacingDelay::after(began, self.options.pacing_delay(worked, self.job.options.max_bytes_per_second));
+            request.rows = match request.rows {
+                ExportRows::Copied { kind, .. } => remaining_rows(&import, Some(kind), None, marks),
+                ExportRows::Tracked { sealed_at, .. } => remaining_rows(&import, None, sealed_at, marks),
+            };
             if self.end.is_reached(&import, began) {
+                if !done && matches!(request.rows, ExportRows::Tracked { .. }) {
+                    *export = Some((request, node, chunks));
+                }
                 return Ok(RoundResult::Finished);
             }
             if done {
@@ -181,10 +208,6 @@ impl Round<'_> {
             }
             if self.close.is_none() && size.record(bytes / streams, worked) {
                 request.budget.bytes = size.bytes();
-                request.rows = match request.rows {
-                    ExportRows::Copied { kind, .. } => remaining_rows(&import, Some(kind), None, marks),
-                    ExportRows::Tracked { sealed_at, .. } => remaining_rows(&import, None, sealed_at, marks),
-                };
                 (node, chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
             }
         }

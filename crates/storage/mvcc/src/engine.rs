@@ -58,7 +58,7 @@ const WINDOW_BITS: i32 = -14;
 const DELETION_RATIO: f64 = 0.9;
 /// A smaller file has at most a few hundred deletions. They are not worth rewriting the files that they overlap.
 const DELETION_FILE_BYTES: u64 = 2 << 10;
-const BLOCK_BYTES: usize = 8 << 10;
+pub(crate) const BLOCK_BYTES: usize = 8 << 10;
 const FILTER_BITS_PER_KEY: f64 = 10.0;
 const INFO_LOG_BYTES: usize = 2 << 20;
 const INFO_LOG_FILES: usize = 2;

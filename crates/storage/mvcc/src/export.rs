@@ -9,7 +9,7 @@ use drover_types::{Interval, JobId, ShardId, Timestamp};
 
 use crate::bounds::PhysicalRange;
 use crate::cursor::{Cursor, OverlayCursor};
-use crate::engine::Family;
+use crate::engine::{BLOCK_BYTES, Family};
 use crate::error::StoreError;
 use crate::kept::KeptHistory;
 use crate::marks::CopyMarks;
@@ -190,7 +190,10 @@ pub(crate) fn tracked(
         chunk.next = number + 1;
         scanned += key.len() + entry.len();
         if !marks.cover(kind, row, number) && seen.insert((kind, Bytes::copy_from_slice(row))) {
-            let value = view.get_with(kind.family(), &with_shard(shard, row), Caching::Bypass)?;
+            // Small rows that were written at about the same time share their blocks. Without the cache, each would read
+            // and decompress its block again, with a filter and an index for every file on the way.
+            let caching = if bytes > chunk.rows.len() * BLOCK_BYTES / 2 { Caching::Bypass } else { Caching::Fill };
+            let value = view.get_with(kind.family(), &with_shard(shard, row), caching)?;
             let row = RawRow { kind, key: Bytes::copy_from_slice(row), value };
             bytes += row.bytes();
             chunk.rows.push(row);

@@ -56,10 +56,6 @@ impl Driver {
         if let (Some((before, began)), Some(tracker_progress)) = (state.round.take(), observation.tracker_progress()) {
             let round = tracker_progress.since(&before, now.saturating_duration_since(began));
             state.measures.written(round.written_per_second());
-            // A backlog of many rounds takes as long as it needs, provided that it shrinks.
-            if round.converges() && tracker_progress.copied_rows < before.listed.rows {
-                state.measures.forget_miss();
-            }
             if round.is_significant() {
                 state.falls_behind = !round.converges();
             }
@@ -122,7 +118,7 @@ impl Driver {
         let may_use_tables = self.options.uses_tables && kind == Some(RowKind::Version);
         let carrier = if may_use_tables { choice.carrier() } else { Carrier::Log { until: None } };
         let is_backfill = kind == Some(RowKind::Version);
-        let DriverState { measures, throttle, tables_failed, rate, delay, marks: (_, marks), .. } = state;
+        let DriverState { measures, throttle, tables_failed, rate, carryover, marks: (_, marks), .. } = state;
         let chunk_size = state.chunk_size.get_or_insert_with(|| ChunkSize::new(self.options.chunk_bytes));
         // An operator may have changed the rate.
         rate.take_if(|rate| rate.bytes_per_second() != limit);
@@ -152,7 +148,9 @@ impl Driver {
             }
         };
         let copied: BoxFuture<'_, _> = match carrier {
-            Carrier::Log { .. } => Box::pin(round.run(measures, delay, chunk_size, marks, interrupted, on_progress)),
+            Carrier::Log { .. } => {
+                Box::pin(round.run(measures, carryover, chunk_size, marks, interrupted, on_progress))
+            }
             Carrier::Tables => Box::pin(round.run_tables(measures, tables_failed, marks, interrupted, on_progress)),
         };
         let polling: BoxFuture<'_, !> = Box::pin(self.poll_tracker(job, &live, is_backfill, state.size, throttle));

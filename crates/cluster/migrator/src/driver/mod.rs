@@ -89,7 +89,7 @@ impl Driver {
                 Err(error) => {
                     tracing::debug!(job = %self.job, %error, "job step failed; retrying");
                     // An interrupted round is not a valid sample of the write rate.
-                    state.round = None;
+                    (state.round, state.carryover.export) = (None, None);
                     state.failing = Some(error.to_string());
                     self.report_wait(error.to_string());
                     if state.measures.holds() { FENCED_BACKOFF } else { BACKOFF }
@@ -131,12 +131,15 @@ impl Driver {
         if self.record_pause(job, &mut state.measures).await? {
             return Ok(Some(StepResult::Next));
         }
+        state.note_long_backlog(observation.tracker_progress());
         if job.phase != JobPhase::Backfill || job.paused {
             (state.left_before, state.deferral) = (None, Deferral::default());
         }
         let observed = observation.observed(job, &state.measures, state.left_before, &self.options, now.into());
         let step = next_step(job, &observed);
         tracing::debug!(job = %job.id, epoch = %job.epoch, phase = %job.phase, ?step, "next job step");
+        // An export that nobody reads holds a part of its connection's window.
+        state.carryover.export.take_if(|_| step != JobStep::CopyTracked { close: false });
         self.update_throttle(job, &observation, state, now);
         let missed = state.track_miss(job, observation.obstacle(job, &state.measures), now);
         if missed.is_some_and(|time| time >= LASTING_MISS) && self.raise_budget(job, state, catalog).await? {

@@ -12,7 +12,7 @@ use drover_types::ShardId;
 use crate::MigratorOptions;
 use crate::chunk_size::ChunkSize;
 use crate::cluster::Lag;
-use crate::copy::PacingDelay;
+use crate::copy::Carryover;
 use crate::deferral::{Deferral, is_stable};
 use crate::measure::Measurements;
 use crate::observation::{Observation, TrackerProgress};
@@ -37,8 +37,8 @@ pub(super) struct DriverState {
     pub(super) left_before: Option<u64>,
     /// Replicas that recently lagged behind the source leader.
     pub(super) lag: Lag,
-    /// The pacing delay after the last chunk.
-    pub(super) delay: PacingDelay,
+    /// What the last copy round left for the next one.
+    pub(super) carryover: Carryover,
     /// The chunk size, set by the first copy round.
     pub(super) chunk_size: Option<ChunkSize>,
     /// The copy's identity (arming index and shard), and the tracked writes that it already covers.
@@ -85,6 +85,18 @@ impl DriverState {
     /// afford to wait.
     pub(super) fn is_stable(&self, took: Duration, max_pause: Duration) -> bool {
         is_stable(took, self.measures.quickest_commit().filter(|_| self.can_wait()), max_pause)
+    }
+
+    /// Lets a backlog of many rounds take as long as it needs, provided that it shrinks. A round that time cuts short
+    /// says nothing about how small the backlog can get, so it neither ends the catch-up nor counts as a missed pause.
+    pub(super) fn note_long_backlog(&mut self, progress: Option<TrackerProgress>) {
+        if let Some(((before, _), now)) = self.round.zip(progress)
+            && now.copied_rows < before.listed.rows
+            && now.since(&before, Duration::ZERO).converges()
+        {
+            self.left_before = None;
+            self.measures.forget_miss();
+        }
     }
 
     /// Resets the state that a deferral invalidates. Writes continue meanwhile, so a larger backlog does not mean that
@@ -138,6 +150,7 @@ mod tests {
     use drover_catalog::job::BaseChecksum;
 
     use super::*;
+    use crate::observation::TrackerSize;
     use crate::projection::{Estimate, is_worth_a_round};
     use crate::test_job::job;
 
@@ -173,6 +186,18 @@ mod tests {
         assert!(!state.is_stable(ms(18), ms(100)));
         state.limit = Some(1 << 20);
         assert!(state.is_stable(ms(18), ms(100)));
+    }
+
+    #[test]
+    fn rounds_go_on_while_they_shrink_a_backlog_that_outlasts_them() {
+        let at = |rows, copied_rows| TrackerProgress { listed: TrackerSize { rows, bytes: 100 * rows }, copied_rows };
+        // Rows listed and copied after a round that began with a backlog of 1,000, and whether rounds go on in any case.
+        for (rows, copied, goes_on) in [(1_010, 100, true), (1_090, 100, false), (1_700, 1_000, false)] {
+            let round = Some((at(1_000, 0), Instant::now()));
+            let mut state = DriverState { round, left_before: Some(100_000), ..DriverState::default() };
+            state.note_long_backlog(Some(at(rows, copied)));
+            assert_eq!(state.left_before.is_none(), goes_on, "{copied} of {rows}");
+        }
     }
 
     #[test]

@@ -231,6 +231,27 @@ async fn outrun(fixture: &Fixture, key: fn(u64) -> String, options: MigratorOpti
 /// The target's extra latency per row.
 const SLOW: Duration = Duration::from_millis(10);
 
+#[tokio::test(flavor = "multi_thread")]
+async fn one_export_serves_a_backlog_that_takes_several_rounds() {
+    const ROWS: u64 = 25;
+    let fixture = Fixture::without_tables(10 * SLOW).await;
+    // Its copy shows the driver how slow the target is.
+    fixture.put("xz", "v").await.unwrap();
+    fixture.here.held.send_replace(Held::All);
+    let _driven = fixture.drive(MigratorOptions { chunk_bytes: 1, ..MigratorOptions::default() });
+    let job = fixture.start(range("x", ""), LEFT, JobOptions { max_bytes_per_second: 0, ..generous_budget() }).await;
+    while fixture.here.received.load(Ordering::SeqCst) == 0 {
+        tokio::time::sleep(SLOW).await;
+    }
+    for n in 0..ROWS {
+        fixture.put(format!("x{n}"), "v").await.unwrap();
+    }
+    fixture.here.held.send_replace(Held::Nothing);
+    assert_eq!(fixture.job(job, ended).await.phase, JobPhase::Done);
+    let starts = fixture.here.exported_from.borrow().clone();
+    assert!(starts.starts_with(&[0, ROWS - 1]), "{starts:?}");
+}
+
 /// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_outrun_copy_fails_if_throttling_is_disabled() {

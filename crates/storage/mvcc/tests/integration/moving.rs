@@ -9,6 +9,7 @@ use drover_mvcc::{
 };
 use drover_types::{Interval, JobId, LogicalKey, ShardId};
 use proptest::prelude::*;
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use crate::support::*;
 
@@ -371,6 +372,26 @@ fn row_larger_than_the_budget_gets_its_own_chunk() {
     let chunk =
         fixture.store.snapshot().export(RowKind::Version, SHARD, &Interval::all(), ts(0), b"", budget(10)).unwrap();
     assert_eq!((chunk.rows.len(), chunk.done), (1, false));
+}
+
+#[test]
+fn tracked_rows_in_table_files_share_the_reads_of_their_blocks() {
+    const ROWS: u64 = 2_000;
+    let fixture = Fixture::new();
+    let mut batch = fixture.store.batch();
+    batch.set_tracking(armed(&Interval::all()));
+    for n in 0..ROWS {
+        batch.put_version(SHARD, &key(format!("{:04}", n * 7 % ROWS)), ts(1), &value(noise(n, 100))).unwrap();
+    }
+    batch.commit().unwrap();
+    fixture.store.flush().unwrap();
+    let (snapshot, mut counters) = (fixture.store.snapshot(), PerfContext::default());
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    counters.reset();
+    let chunk = snapshot.export_tracked(SHARD, JOB, 0, &CopyMarks::default(), budget(usize::MAX)).unwrap();
+    let reads = counters.metric(PerfMetric::BlockReadCount);
+    assert_eq!(chunk.rows.len() as u64, ROWS);
+    assert!((1..ROWS / 20).contains(&reads), "{reads}");
 }
 
 #[test]

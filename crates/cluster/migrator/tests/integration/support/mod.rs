@@ -15,7 +15,7 @@ use drover_catalog::{
 };
 use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
 use drover_fsm::codec::table::decode_id;
-use drover_fsm::moving::{ChunkRows, MoveStep};
+use drover_fsm::moving::{ChunkRows, ExportRows, MoveStep};
 use drover_fsm::{
     FsmStateMachine, Grant, decode_export, decode_import_request, encode_exported, encode_import_response,
 };
@@ -78,6 +78,8 @@ pub struct LocalService {
     pub received: AtomicUsize,
     /// Number of chunks that the target rejected.
     pub refused: AtomicUsize,
+    /// The tracker position at which each export of tracked writes began.
+    pub exported_from: watch::Sender<Vec<u64>>,
     /// The keyspace steps received.
     pub steps: watch::Sender<Vec<GroupCall>>,
 }
@@ -127,6 +129,9 @@ impl NodeService for LocalService {
         request: v1::ExportRangeVersionsRequest,
     ) -> BoxStream<'static, Result<v1::ExportRangeVersionsResponse, Error>> {
         let request = decode_export(request).unwrap();
+        if let ExportRows::Tracked { from, .. } = request.rows {
+            self.exported_from.send_modify(|starts| starts.push(from));
+        }
         let group = self.directory.serving(request.group).unwrap();
         group.export_chunks(request).map_ok(|exported| encode_exported(&exported)).boxed()
     }
@@ -284,6 +289,7 @@ impl Fixture {
             held: watch::Sender::new(Held::Nothing),
             received: AtomicUsize::new(0),
             refused: AtomicUsize::new(0),
+            exported_from: watch::Sender::default(),
             steps: watch::Sender::default(),
         });
         let cluster = Cluster::new(ClusterParts {
