@@ -19,6 +19,8 @@ use crate::{Answer, Front, Request, Session, WatchRequest, WatchUpdates};
 
 /// The largest transaction that is sent in one response. It leaves a margin below gRPC's default limit of 4 MiB.
 const WHOLE_BYTES: usize = 3 << 20;
+/// One batch of a backlog. It is larger than a watch's update, because its acknowledgement costs a write.
+const BACKLOG_BYTES: usize = 256 << 10;
 /// One batch of initial rows.
 const PAGE: ScanLimits = ScanLimits { rows: 1_000, bytes: 1 << 20 };
 /// The time between the responses of an idle feed.
@@ -113,7 +115,7 @@ impl Reader {
                 let mut request = WatchRequest::range(self.feed.keys.clone());
                 (request.keyspace, request.after) = (self.feed.keyspace, Some(self.token.position.ts()));
                 (request.previous, request.progress) = (self.previous, Some(PROGRESS.min(self.check_period)));
-                request.whole_transactions = self.mode == Mode::Whole;
+                (request.whole_transactions, request.update_bytes) = (self.mode == Mode::Whole, BACKLOG_BYTES);
                 self.watch = Some(self.session.open_watch(request, None).await?);
             }
             let next = self.watch.as_mut().expect("it was just opened").next().await;

@@ -10,8 +10,10 @@ use drover_coordinator::watch::Watcher;
 use drover_types::watch::Event;
 use drover_types::{Error, Reason};
 
-/// An update holds this much, or one larger event or transaction.
-const UPDATE_BYTES: usize = 30 << 10;
+use super::Create;
+
+/// An update holds this much by default, or one larger event or transaction.
+pub(super) const UPDATE_BYTES: usize = 30 << 10;
 /// The largest transaction that is sent whole, with its previous values.
 const MAX_TRANSACTION_BYTES: usize = 64 << 20;
 /// The ratio of a guess to the part of the transaction that has been seen.
@@ -21,6 +23,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct Batching {
     whole_transactions: bool,
+    update_bytes: usize,
     /// A lower bound on the size of the next transaction.
     seen_bytes: usize,
 }
@@ -30,8 +33,8 @@ fn size(events: &[Event]) -> usize {
 }
 
 impl Batching {
-    pub(super) fn new(whole_transactions: bool) -> Self {
-        Self { whole_transactions, seen_bytes: 0 }
+    pub(super) fn new(&Create { whole_transactions, update_bytes, .. }: &Create) -> Self {
+        Self { whole_transactions, update_bytes, seen_bytes: 0 }
     }
 
     /// The watcher's events, in runs that an update must not split.
@@ -56,7 +59,7 @@ impl Batching {
 
     pub(super) fn bytes_to_reserve(&self, watcher: &Watcher, credit: usize) -> usize {
         match self.units(watcher).next() {
-            Some(first) => self.fitting(watcher, credit, size(first).max(UPDATE_BYTES)).1,
+            Some(first) => self.fitting(watcher, credit, size(first).max(self.update_bytes)).1,
             None if credit == 0 || watcher.events().is_empty() => 0,
             None => (size(watcher.events()).max(self.seen_bytes) * GROWTH).clamp(UPDATE_BYTES, MAX_TRANSACTION_BYTES),
         }

@@ -8,6 +8,8 @@ use drover_types::watch::Event;
 use drover_types::{Error, Interval, KeyspaceId, Limits, Timestamp};
 use drover_wire::WireError;
 
+use super::batching::UPDATE_BYTES;
+
 const DEFAULT_PROGRESS: Duration = Duration::from_secs(5);
 const MAX_PROGRESS: Duration = Duration::from_secs(3_600);
 
@@ -27,6 +29,8 @@ pub struct WatchRequest {
     pub progress: Option<Duration>,
     /// Whether no update is a fragment. A transaction with over 64 MiB of events then ends the watch.
     pub whole_transactions: bool,
+    /// The size up to which an update collects the events of a backlog.
+    pub(crate) update_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -71,6 +75,7 @@ pub(crate) struct Create {
     pub now: Option<Timestamp>,
     pub after: Option<Timestamp>,
     pub whole_transactions: bool,
+    pub update_bytes: usize,
 }
 
 impl WatchRequest {
@@ -98,6 +103,7 @@ impl WatchRequest {
             previous: false,
             progress: None,
             whole_transactions: false,
+            update_bytes: UPDATE_BYTES,
         }
     }
 
@@ -112,6 +118,7 @@ impl WatchRequest {
             return Err(WireError::Contradiction("progress_ms is outside 100 ms to one hour").into());
         }
         let spec = WatchSpec::new(self.keyspace, &interval, self.previous, progress);
-        Ok(Create { spec, now: self.now, after: self.after, whole_transactions: self.whole_transactions })
+        let Self { now, after, whole_transactions, update_bytes, .. } = self;
+        Ok(Create { spec, now, after, whole_transactions, update_bytes })
     }
 }

@@ -80,7 +80,7 @@ impl Session {
     pub async fn open_watch(&self, request: WatchRequest, timeout: Option<Duration>) -> Result<WatchUpdates, Error> {
         let (stream, updates) = self.stream()?;
         let (create, slot) = stream.watches.admit(request, &stream.caller).map_err(|error| stream.report(error))?;
-        let batching = Batching::new(create.whole_transactions);
+        let batching = Batching::new(&create);
         let watcher = stream.start(create, timeout).await.map_err(|error| stream.report(error))?;
         tokio::spawn(async move {
             let (control, _slot) = (Control::new(i64::MAX), slot);

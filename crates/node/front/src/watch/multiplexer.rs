@@ -85,7 +85,7 @@ impl Multiplexer {
 }
 
 async fn watch(stream: Arc<Stream>, id: u64, create: Create, control: Arc<Control>) -> u64 {
-    let batching = Batching::new(create.whole_transactions);
+    let batching = Batching::new(&create);
     // Boxed, because the task would keep the size of this future for life.
     let started = Box::pin(stream.start(create, None)).await;
     let error = match started {

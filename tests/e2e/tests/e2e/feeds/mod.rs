@@ -296,7 +296,7 @@ async fn a_resumed_stream_acknowledges_no_event_but_its_first_token_does() {
 async fn a_backlog_comes_in_large_batches() {
     let (cluster, client, _) = start(one_node()).await;
     let mut feed = client.feed(query("f", "")).await.unwrap();
-    // The node sends each of these in a response of its own.
+    // The node sends each of these as it commits, and the client joins them.
     for n in 0..60 {
         client.put(format!("a{n}"), vec![7; 20 << 10]).await.unwrap();
     }
@@ -307,6 +307,19 @@ async fn a_backlog_comes_in_large_batches() {
         feed.ack().await.unwrap();
     }
     assert!(sizes.len() <= 15, "{sizes:?}");
+
+    // The node joins what was written while the consumer was away.
+    drop(feed);
+    for n in 0..60 {
+        client.put(format!("a{n}"), vec![7; 20 << 10]).await.unwrap();
+    }
+    let mut feeds = FeedsClient::connect(format!("http://{}", cluster.node(NodeId(1)).grpc_address())).await.unwrap();
+    let request = v1::ReadFeedRequest { name: "f".to_owned(), ..Default::default() };
+    let (mut stream, mut sizes) = (feeds.read(request).await.unwrap().into_inner(), Vec::new());
+    while sizes.iter().sum::<usize>() < 60 {
+        sizes.push(timeout(TIMEOUT, stream.message()).await.unwrap().unwrap().unwrap().events.len());
+    }
+    assert_eq!(sizes.iter().max(), Some(&12), "{sizes:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
