@@ -31,8 +31,7 @@ ACCOUNTS="${ACCOUNTS:-5000}"
 TENANTS="${TENANTS:-36}"
 WITH_ETCD="${WITH_ETCD:-true}"
 export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}"
-# A move copies a range's history too. Ten minutes of it would take a node with so little CPU many minutes.
-export DROVER_STORAGE_GC_RETENTION_MS=20s DROVER_TXN_MAX_AGE_MS=20s
+export DROVER_TXN_MAX_AGE_MS=20s
 source "$ROOT/scripts/benchmarks/lib/results.sh"
 source "$ROOT/scripts/benchmarks/lib/quota.sh"
 declare -A LABELS=([get]=gets [put]=puts [tenants]="transfers within a tenant" [bank]="random transfers")
