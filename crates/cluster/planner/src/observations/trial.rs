@@ -60,10 +60,19 @@ impl Trial {
         }
         let Some(route) = self.route(catalog).filter(|_| catalog.group(self.groups[0]).is_some()) else { return false };
         let Some((now, percent)) = self.measure(catalog, observations, route) else { return true };
-        self.harm = Some((now, self.harm.map_or(Duration::ZERO, |(_, time)| time + elapsed)));
+        let lasting = self.harm.filter(|_| !self.is_beside_a_copy(catalog));
+        self.harm = Some((now, lasting.map_or(Duration::ZERO, |(_, time)| time + elapsed)));
         is_below(now, HARM_PERCENT, self.before)
             && percent + EASED_PERCENT > self.percent
             && !self.is_lopsided(observations)
+    }
+
+    /// Whether a node of the groups also has a group whose replicas change. The snapshot takes CPU that the split would
+    /// be blamed for, and a cluster that has just grown does both at once.
+    fn is_beside_a_copy(&self, catalog: &Catalog) -> bool {
+        let nodes = self.groups.iter().filter_map(|id| catalog.group(*id)).flat_map(|group| group.replicas.keys());
+        let mut changing = catalog.groups().filter(|group| group.in_change().is_some());
+        changing.any(|group| nodes.clone().any(|node| group.replicas.contains_key(node)))
     }
 
     /// Whether the target's leader is short of CPU while the source's has some to spare, as on a slower machine. It

@@ -175,6 +175,22 @@ fn a_harmful_split_is_undone_and_tried_ever_more_rarely() {
 }
 
 #[test]
+fn a_split_is_not_blamed_while_a_replica_is_copied_from_its_nodes() {
+    let mut world = cluster(3, 21_600, Vec::new());
+    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.run_until("move");
+    world.join(4);
+    world.machine(4).is_stuck = true;
+    (1..=4).for_each(|node| world.machine(node).slower_percent = 300);
+    world.take(Step::AddReplica { group: GroupId::DEFAULT, node: NodeId(4), replaces: Some(NodeId(3)) });
+    world.run(5);
+    assert_eq!(by(&world, Rule::UndoSplit), 0, "{:#?}", world.log);
+    world.machine(4).is_stuck = false;
+    world.run(5);
+    assert_eq!(by(&world, Rule::UndoSplit), 1, "{:#?}", world.log);
+}
+
+#[test]
 fn a_split_stays_if_the_clients_merely_ask_for_less() {
     let mut world = cluster(3, 21_600, Vec::new());
     (world.costs, world.write_percent) = (Some(READS), 0);
