@@ -8,7 +8,7 @@
 #   ROUNDS=3               measurements of each figure, of SECONDS_EACH=8, because one flush takes seconds of a node's quota
 #   AGED=true              first run each workload until its records expire as fast as they are written
 #   REST_SECONDS=20        time without a change after which the cluster counts as settled
-#   SETTLE_SECONDS=150     time after which a workload is measured although the cluster has not settled
+#   SETTLE_SECONDS=300     time after which a workload is measured although the cluster has not settled
 #   POLICY="interval=2s group_cooldown=6s leader_cooldown=10s merge_after=60s"    and statistics windows of WINDOW=1s
 #   WITH_ETCD=true         `false` omits etcd
 #   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=5000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
@@ -23,7 +23,7 @@ ROUNDS="${ROUNDS:-3}"
 SECONDS_EACH="${SECONDS_EACH:-8}"
 AGED="${AGED:-true}"
 REST_SECONDS="${REST_SECONDS:-20}"
-SETTLE_SECONDS="${SETTLE_SECONDS:-150}"
+SETTLE_SECONDS="${SETTLE_SECONDS:-300}"
 POLICY="${POLICY:-interval=2s group_cooldown=6s leader_cooldown=10s merge_after=60s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
