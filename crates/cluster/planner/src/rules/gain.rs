@@ -9,8 +9,11 @@ use crate::work::{Shift, Work};
 
 /// A move to a group that exists must leave the busiest node with less than this share of the donor's work.
 const MAX_RATIO: f64 = 0.95;
-/// A new group must gain more, because the same writes then need more log entries.
+/// A new group must gain more, because the same requests then share fewer messages.
 const MAX_RATIO_IF_NEW: f64 = 0.9;
+/// The factor on the required gain if all work is replicated. Such a range is slow to move, and the model does not know
+/// what its writes lose in smaller batches.
+const WRITES_MARGIN: f64 = 2.5;
 /// A node whose work grows by less than this share of the donor's is not made busier.
 const NEGLIGIBLE: f64 = 0.025;
 
@@ -43,12 +46,13 @@ pub(super) fn evaluate(
         "the busiest node would do {percent:.0}% of that work, with {writes:.0}% writes and {}/s more transactions across groups",
         piece.crossing
     );
-    if peak >= if to.is_new { MAX_RATIO_IF_NEW } else { MAX_RATIO } {
+    let replicated = work.replicated().cost() / work.cost().max(1.0);
+    let required = 1.0 - if to.is_new { MAX_RATIO_IF_NEW } else { MAX_RATIO };
+    if 1.0 - peak <= required * (1.0 + (WRITES_MARGIN - 1.0) * replicated) {
         return Err(format!("no split gains enough: {figures}"));
     }
     // What exceeds the aim would have to move again. It counts twice, because it has also lowered the peak.
     let excess = (1.0 - aim as f64 / piece.figures.load.unwrap_or(0).max(1) as f64).max(0.0) * (1.0 - donor);
-    let replicated = work.replicated().cost() / work.cost().max(1.0);
     let price = if to.is_new { (MAX_RATIO - MAX_RATIO_IF_NEW) * (1.0 + replicated) } else { 0.0 };
     // The peak has only one node's part of the commits that cross. They also cost the other nodes, and take longer.
     let crossing = 2.0 * Work::crossing(piece.crossing).writes / piece.figures.load.unwrap_or(0).max(1) as f64;

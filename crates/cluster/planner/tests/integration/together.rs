@@ -158,6 +158,18 @@ fn a_refused_split_is_explained_with_its_figures() {
 }
 
 #[test]
+fn a_small_gain_does_not_pay_for_smaller_batches_of_writes() {
+    // Halving the group would save its leader 32% of the work with 10% writes, and 16% with 30%.
+    for (write_percent, is_split) in [(10, true), (30, false)] {
+        let mut world = cluster(3, 21_600, Vec::new());
+        (world.costs, world.write_percent, world.noise_percent) = (Some(READS), write_percent, 0);
+        world.run(10);
+        assert_eq!(world.data_groups() > 1, is_split, "{write_percent}: {:#?}", world.log);
+        world.assert_blocked("refused", if is_split { "" } else { "no split gains enough" });
+    }
+}
+
+#[test]
 fn a_harmful_split_is_undone_and_tried_ever_more_rarely() {
     let mut world = cluster(3, 21_600, Vec::new());
     (world.costs, world.write_percent) = (Some(READS), 0);
