@@ -40,6 +40,8 @@ declare -A MARKS=([get]=2.5 [put]=2.5 [tenants]=2 [bank]=0.9)
 # Removing a request's record is a part of its cost, which a new cluster does not pay yet. A put's record lasts for the
 # timeout and two minutes, and a transaction's for `txn.max_age_ms`.
 declare -A AGE_SECONDS=([put]=150 [tenants]=30 [bank]=30)
+# A move of the puts' history leaves compactions behind, which take a minute of the quota.
+declare -A COMPACT_SECONDS=([put]=90)
 # By ROW:NODES, the data groups, and whether the planner was still acting.
 declare -A LAYOUT
 
@@ -108,6 +110,13 @@ settle() {
     stop_helpers
 }
 
+# Runs a workload for some seconds without the planner, which would take a passing load for a lasting one.
+#   run_unplanned ROW SECONDS
+run_unplanned() {
+    eventually drover balance pause
+    generate drover "$1" "$2" >/dev/null
+}
+
 run_drover() {
     local size row
     for row in $ROWS; do
@@ -117,9 +126,10 @@ run_drover() {
         [[ "$AGED" != true || ! -v "AGE_SECONDS[$row]" ]] || generate drover "$row" "${AGE_SECONDS[$row]}" >/dev/null
         [[ "$(data_groups)" == 1 ]] || die "the planner split the only group before the first measurement"
         measure drover "$row" base
-        eventually drover balance resume
         for size in $SIZES; do
+            eventually drover balance resume
             settle "$row" "$size"
+            [[ "${LAYOUT[$row:$size]}" == 1 || ! -v "COMPACT_SECONDS[$row]" ]] || run_unplanned "$row" "${COMPACT_SECONDS[$row]}"
             measure drover "$row"
             ! has_acted || [[ "${LAYOUT[$row:$size]}" == *settled ]] || LAYOUT[$row:$size]+=", not settled"
         done
