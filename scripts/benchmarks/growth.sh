@@ -40,8 +40,9 @@ declare -A MARKS=([get]=2.5 [put]=2.5 [tenants]=2 [bank]=0.9)
 # Removing a request's record is a part of its cost, which a new cluster does not pay yet. A put's record lasts for the
 # timeout and two minutes, and a transaction's for `txn.max_age_ms`.
 declare -A AGE_SECONDS=([put]=150 [tenants]=30 [bank]=30)
-# A move of the puts' history leaves compactions behind, which take a minute of the quota.
-declare -A COMPACT_SECONDS=([put]=90)
+# Under puts, a compaction takes half of a node's quota for 30 s in every two minutes. Their measurements last this many
+# times as long, to span that cycle. The planner is paused meanwhile, because its short timers would react to each compaction.
+declare -A STRETCH=([drover-put]=5)
 # By ROW:NODES, the data groups, and whether the planner was still acting.
 declare -A LAYOUT
 
@@ -71,7 +72,7 @@ fill() {
 measure() {
     local round
     for ((round = 1; round <= ROUNDS; round++)); do
-        record "$1-$2:${3:-${#PIDS[@]}}" generate "$1" "$2" "$SECONDS_EACH"
+        record "$1-$2:${3:-${#PIDS[@]}}" generate "$1" "$2" $((SECONDS_EACH * ${STRETCH[$1-$2]:-1}))
     done
 }
 
@@ -110,13 +111,6 @@ settle() {
     stop_helpers
 }
 
-# Runs a workload for some seconds without the planner, which would take a passing load for a lasting one.
-#   run_unplanned ROW SECONDS
-run_unplanned() {
-    eventually drover balance pause
-    generate drover "$1" "$2" >/dev/null
-}
-
 run_drover() {
     local size row
     for row in $ROWS; do
@@ -129,7 +123,7 @@ run_drover() {
         for size in $SIZES; do
             eventually drover balance resume
             settle "$row" "$size"
-            [[ "${LAYOUT[$row:$size]}" == 1 || ! -v "COMPACT_SECONDS[$row]" ]] || run_unplanned "$row" "${COMPACT_SECONDS[$row]}"
+            [[ ! -v "STRETCH[drover-$row]" ]] || eventually drover balance pause
             measure drover "$row"
             ! has_acted || [[ "${LAYOUT[$row:$size]}" == *settled ]] || LAYOUT[$row:$size]+=", not settled"
         done
