@@ -25,6 +25,8 @@ pub(crate) struct Trial {
     before: u64,
     /// How busy the source's leader was then.
     percent: u64,
+    /// How long the move has taken. The compactions that it leaves behind, and a move back, take about as long.
+    pub moved_for: Duration,
     /// What they serve now, and for how long that has been too little.
     harm: Option<(u64, Duration)>,
 }
@@ -35,7 +37,7 @@ impl Trial {
         let leader = observations.nodes.get(&observations.leader(groups[0])?)?;
         let before = groups.iter().filter_map(|id| served(observations.groups.get(id)?.statistics()?)).sum();
         let percent = Cpu::of(leader.status()?)?.own_percent();
-        Some(Self { groups, interval: interval.clone(), before, percent, harm: None })
+        Some(Self { groups, interval: interval.clone(), before, percent, moved_for: Duration::ZERO, harm: None })
     }
 
     /// The route that the split has made, while the target has it.
@@ -56,6 +58,10 @@ impl Trial {
     /// Returns whether the trial goes on.
     pub(super) fn observe(&mut self, catalog: &Catalog, observations: &Observations, elapsed: Duration) -> bool {
         if catalog.is_held_by_job(&self.interval) {
+            // The move back does not count.
+            if self.harm.is_none() {
+                self.moved_for += elapsed;
+            }
             return true;
         }
         let Some(route) = self.route(catalog).filter(|_| catalog.group(self.groups[0]).is_some()) else { return false };

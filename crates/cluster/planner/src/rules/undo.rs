@@ -17,7 +17,7 @@ pub(super) fn run(round: &mut Round) {
             continue;
         };
         if let Some((route, (harm, time))) = trial.route(cluster.catalog).zip(trial.harm())
-            && time >= shortage_wait(cluster.policy)
+            && time >= shortage_wait(cluster.policy) + trial.moved_for
             && !target.is_moving()
         {
             let proposal = union::move_route(round, route, source, Rule::UndoSplit);

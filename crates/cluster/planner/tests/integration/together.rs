@@ -203,6 +203,21 @@ fn a_split_is_not_blamed_while_a_replica_is_copied_from_its_nodes() {
 }
 
 #[test]
+fn harm_must_last_longer_than_the_move_took() {
+    let mut world = cluster(3, 21_600, Vec::new());
+    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.run_until("move");
+    world.speed = 0.0;
+    world.run(8);
+    world.speed = 1.0;
+    (1..=3).for_each(|node| world.machine(node).slower_percent = 300);
+    world.run(7);
+    assert_eq!((by(&world, Rule::UndoSplit), world.data_groups()), (0, 2), "{:#?}", world.log);
+    world.run(5);
+    assert_eq!(by(&world, Rule::UndoSplit), 1, "{:#?}", world.log);
+}
+
+#[test]
 fn a_split_stays_if_the_clients_merely_ask_for_less() {
     let mut world = cluster(3, 21_600, Vec::new());
     (world.costs, world.write_percent) = (Some(READS), 0);
