@@ -41,6 +41,8 @@ pub(crate) struct Round<'a> {
     pub(crate) prefer: Prefer,
     /// Replicas that recently lagged behind the leader.
     pub(crate) lag: &'a Lag,
+    /// Whether the writers are throttled as far as they may be. Only the copy's own delays are then left to gain.
+    pub(crate) is_urgent: &'a (dyn Fn() -> bool + Sync),
 }
 
 /// How a copy round ended.
@@ -191,8 +193,7 @@ impl Round<'_> {
             measures.copied(bytes as u64, capacity as u64, worked);
             on_progress(measures, &import);
             began = Instant::now();
-            *delay =
-                PacingDelay::after(began, self.options.pacing_delay(worked, self.job.options.max_bytes_per_second));
+            *delay = PacingDelay::after(began, self.pacing_delay(worked));
             request.rows = match request.rows {
                 ExportRows::Copied { kind, .. } => remaining_rows(&import, Some(kind), None, marks),
                 ExportRows::Tracked { sealed_at, .. } => remaining_rows(&import, None, sealed_at, marks),
@@ -210,6 +211,14 @@ impl Round<'_> {
                 request.budget.bytes = size.bytes();
                 (node, chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
             }
+        }
+    }
+
+    /// The delay after working for `worked`.
+    pub(crate) fn pacing_delay(&self, worked: Duration) -> Duration {
+        match (self.is_urgent)() {
+            true => Duration::ZERO,
+            false => self.options.pacing_delay(worked, self.job.options.max_bytes_per_second),
         }
     }
 

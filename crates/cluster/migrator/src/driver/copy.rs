@@ -135,10 +135,11 @@ impl Driver {
         let armed_at = source.job.armed_at;
         let fence_left = fence_limit(max_pause(job)).saturating_sub(measures.fenced_for(Instant::now().into()));
         let (cluster, options) = (&self.cluster, &self.options);
-        let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag };
         let interrupted = job_changed(job, catalog.clone());
         let (listed, board) = (TrackerSize::of(&source.job), self.cluster.directory().jobs());
         let live = Mutex::new(LiveRound { listed, imported_bytes: import.bytes, limit: &mut state.limit });
+        let is_urgent = &|| *live.lock().limit == Some(options.slowest_writers);
+        let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag, is_urgent };
         let on_progress = |measures: &Measurements, import: &ImportJob| {
             let mut live = live.lock();
             live.imported_bytes = import.bytes;

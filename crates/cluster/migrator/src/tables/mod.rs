@@ -87,7 +87,7 @@ impl Round<'_> {
     /// Waits out the duty cycle after work that started at `began`.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: paces the copy")]
     async fn rest(&self, began: Instant) {
-        let delay = self.options.pacing_delay(began.elapsed(), self.job.options.max_bytes_per_second);
+        let delay = self.pacing_delay(began.elapsed());
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }

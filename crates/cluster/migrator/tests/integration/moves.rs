@@ -192,7 +192,17 @@ async fn chunks_are_resent_when_an_unresponsive_leader_is_replaced() {
 /// Moves a range to a slow target, one row at a time, under three concurrent writers. Returns the finished or failed
 /// job, and whether it reported throttling.
 async fn outrun(fixture: &Fixture, key: fn(u64) -> String, options: MigratorOptions) -> (SplitJob, bool) {
-    let options = MigratorOptions { chunk_bytes: 1, share_percent: 100, ..options };
+    outrun_at(fixture, key, options, 0).await
+}
+
+/// The same with a rate limit, which also turns on the duty cycle.
+async fn outrun_at(
+    fixture: &Fixture,
+    key: fn(u64) -> String,
+    options: MigratorOptions,
+    max_bytes_per_second: u64,
+) -> (SplitJob, bool) {
+    let options = MigratorOptions { chunk_bytes: 1, ..options };
     let value = vec![b'v'; 4 << 10];
     for n in 0..60 {
         fixture.put(format!("x{n}"), value.clone()).await.unwrap();
@@ -208,7 +218,7 @@ async fn outrun(fixture: &Fixture, key: fn(u64) -> String, options: MigratorOpti
     };
     let work = async {
         let _driven = fixture.drive(options);
-        let budget = JobOptions { max_pause_ms: 500, max_bytes_per_second: 0 };
+        let budget = JobOptions { max_pause_ms: 500, max_bytes_per_second };
         let job = fixture.start(range("x", ""), LEFT, budget).await;
         let mut reported_throttle = false;
         let stopped = fixture.job(job, |job| ended(job) || job.phase == JobPhase::Failed);
@@ -275,6 +285,17 @@ async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
     assert_eq!((job.phase, reported_throttle), (JobPhase::Done, true), "{job:?}");
     assert!(fixture.groups[&RIGHT].stats().snapshot().slowed_writes > 0);
     assert_eq!(fixture.groups[&LEFT].stats().snapshot().slowed_writes, 0, "other groups are not throttled");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_copy_that_throttling_cannot_save_gives_up_its_duty_cycle() {
+    let fixture = Fixture::without_tables(SLOW).await;
+    // The target takes up to 400 KiB/s, or 80 at this duty cycle.
+    let (share_percent, slowest_writers, catch_up) = (20, 96 << 10, Duration::from_secs(20));
+    let options = MigratorOptions { share_percent, slowest_writers, catch_up, ..MigratorOptions::default() };
+    let (job, reported_throttle) = outrun_at(&fixture, |n| format!("x-{n}"), options, 50 << 20).await;
+    assert_eq!((job.phase, reported_throttle), (JobPhase::Done, true), "{job:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
