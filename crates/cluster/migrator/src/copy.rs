@@ -41,7 +41,7 @@ pub(crate) struct Round<'a> {
     pub(crate) prefer: Prefer,
     /// Replicas that recently lagged behind the leader.
     pub(crate) lag: &'a Lag,
-    /// Whether the writers are throttled as far as they may be. Only the copy's own delays are then left to gain.
+    /// Whether the writers are throttled as far as they may be. Only a faster copy can then catch up.
     pub(crate) is_urgent: &'a (dyn Fn() -> bool + Sync),
 }
 
@@ -110,8 +110,8 @@ impl Round<'_> {
     /// Copies until no rows are left, the round reaches its end, or `interrupted` signals a change to the job. Reports
     /// progress to `on_progress`.
     ///
-    /// Three arguments carry state between rounds: `carryover`, the chunk `size`, which adapts to latency except in the
-    /// closing round, and the `marks` that identify tracked writes that the copy already covers.
+    /// Three arguments carry state between rounds: `carryover`, the chunk `size`, which adapts to latency except in a
+    /// closing or urgent round, and the `marks` that identify tracked writes that the copy already covers.
     ///
     /// # Errors
     /// The source or target is unreachable or rejects a chunk. The driver then observes the job again.
@@ -125,8 +125,9 @@ impl Round<'_> {
         interrupted: impl Future<Output = ()>,
         on_progress: impl Fn(&Measurements, &ImportJob),
     ) -> Result<RoundResult, Error> {
-        let mut request =
-            self.export_request(if self.close.is_some() { self.options.chunk_bytes } else { size.bytes() });
+        // On a saturated target, each chunk queues behind all clients, so its size is the copy's share of that target.
+        let is_adaptive = self.close.is_none() && !(self.is_urgent)();
+        let mut request = self.export_request(if is_adaptive { size.bytes() } else { self.options.chunk_bytes });
         let Carryover { delay, export } = carryover;
         let unfinished = export.take().filter(|(continued, ..)| *continued == request);
         let mut is_inherited = unfinished.is_some();
@@ -207,7 +208,7 @@ impl Round<'_> {
             if done {
                 return Ok(self.end.result(node, import.tracked));
             }
-            if self.close.is_none() && size.record(bytes / streams, worked) {
+            if is_adaptive && size.record(bytes / streams, worked) {
                 request.budget.bytes = size.bytes();
                 (node, chunks) = self.cluster.export(&request, self.prefer, self.lag).await?;
             }

@@ -77,7 +77,8 @@ pub(crate) fn should_fail<'a>(
     }
 }
 
-fn is_copying(job: &SplitJob) -> bool {
+/// Whether the job is in a phase before its fence.
+pub(crate) fn is_copying(job: &SplitJob) -> bool {
     matches!(job.phase, JobPhase::Planned | JobPhase::Backfill)
 }
 

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::observe::job_changed;
 use super::state::DriverState;
-use super::{Driver, OBSERVE_TIMEOUT, missing_state, source};
+use super::{Driver, STEP_TIMEOUT, missing_state, source};
 use crate::chunk_size::ChunkSize;
 use crate::cluster::{Lag, Prefer};
 use crate::convergence::{RoundOutcome, writers_limit};
@@ -190,9 +190,9 @@ impl Driver {
         loop {
             tokio::time::sleep(TRACKER_POLL).await;
             if is_backfill && size.is_none() {
-                size = self.cluster.size(job.source, &job.interval, Instant::now() + OBSERVE_TIMEOUT).await.ok();
+                size = self.cluster.size(job.source, &job.interval, Instant::now() + STEP_TIMEOUT).await.ok();
             }
-            let facts = self.cluster.observe(job.source, job.id, Instant::now() + OBSERVE_TIMEOUT).await;
+            let facts = self.cluster.observe(job.source, job.id, Instant::now() + STEP_TIMEOUT).await;
             let Some(source) = facts.ok().and_then(|facts| facts.source) else { continue };
             let mut live = live.lock();
             live.listed = TrackerSize::of(&source.job);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::Catalog;
-use drover_catalog::job::{JobEvent, JobPhase, JobProgress, JobStep, SplitJob, next_step};
+use drover_catalog::job::{JobEvent, JobPhase, JobProgress, JobStep, SplitJob, WaitingFor, next_step};
 use drover_fsm::moving::SourceFacts;
 use drover_raftgroup::{Group, Leadership};
 use drover_types::{Error, JobId, Reason};
@@ -33,9 +33,9 @@ use crate::budget::LASTING_MISS;
 use crate::cluster::Cluster;
 use crate::deferral::{DeferCause, Deferral};
 use crate::observation::Observation;
-use crate::stall::commits_are_slow;
+use crate::stall::{commits_are_slow, is_copying};
 
-/// Timeouts for an observation and for a replicated step.
+/// Timeouts for an observation that writers may be waiting for, and for any other request.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(1);
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Backoff after a failed step, and the poll interval while waiting.
@@ -109,13 +109,18 @@ impl Driver {
         state: &mut DriverState,
         catalog: &watch::Receiver<Arc<Catalog>>,
     ) -> Result<Option<StepResult>, Error> {
+        // A saturated leader may need seconds to respond, and the move may be what relieves it. But a fence must be lifted
+        // on time, and a new driver does not know yet whether there is one.
+        let timeout = if state.is_copying && !state.measures.holds() { STEP_TIMEOUT } else { OBSERVE_TIMEOUT };
+        let began = Instant::now();
         // Boxed: the nested borrows are too deep for a spawned task's type.
-        self.group.confirm_leadership(&self.leadership, Instant::now() + OBSERVE_TIMEOUT).boxed().await?;
+        self.group.confirm_leadership(&self.leadership, began + timeout).boxed().await?;
         // Read the catalog only after the proof, which waits for apply. A new leader could otherwise act on a phase
         // that the job has already left.
         let known = Arc::clone(&catalog.borrow());
         let Some(job) = known.job(self.job).filter(|job| !job.phase.has_ended()) else { return Ok(None) };
-        let observation = self.observe(job, &known, state.measures.holds()).boxed().await;
+        let observation = self.observe(job, &known, state.measures.holds(), timeout).boxed().await;
+        state.is_copying = is_copying(job);
         let now = Instant::now();
         if let Some(held) = observation.writes_held(job) {
             state.measures.seen(held, held && observation.reads_held(), observation.held_before(job), now.into());
@@ -149,9 +154,16 @@ impl Driver {
         let is_growing = matches!(job.phase, JobPhase::Backfill | JobPhase::Failed);
         if is_growing && state.size.is_none() && import.is_some_and(|import| !import.versions.done) {
             // Used for progress reports, the choice of table files, and the disk space that other moves must leave free.
-            state.size = self.cluster.size(job.source, &job.interval, Instant::now() + OBSERVE_TIMEOUT).await.ok();
+            state.size = self.cluster.size(job.source, &job.interval, Instant::now() + timeout).await.ok();
         }
-        self.cluster.directory().jobs().set(state.report(job, &self.options).before(&observation, &step, now.into()));
+        let progress = state.report(job, &self.options).before(&observation, &step, now.into());
+        match step {
+            // Keep the last figures, since a group that did not respond has reported none.
+            JobStep::Wait(WaitingFor::Source | WaitingFor::Target) if state.is_copying => {
+                self.report_wait(progress.waits_for);
+            }
+            _ => self.cluster.directory().jobs().set(progress),
+        }
         if let Some(why) = state.should_fail(job, &observation, &step, &observed, &self.options, now) {
             self.event(job, JobEvent::fail(&why)).await?;
             return Ok(Some(StepResult::Next));
@@ -163,7 +175,8 @@ impl Driver {
         // Under constant writes there is always more to copy, so no other step measures commit latency. The probe also
         // avoids fencing writes for a target that rejects rows.
         let is_due = step == JobStep::Fence || commits_are_slow(&step, observation.obstacle(job, &state.measures));
-        if is_due && state.probed_at.is_none_or(|at| now.saturating_duration_since(at) >= PROBE_TTL) {
+        // The observation does not age the probe, or a slow group would be probed for ever.
+        if is_due && state.probed_at.is_none_or(|at| began.saturating_duration_since(at) >= PROBE_TTL) {
             return self.probe_before(job, &observation, &step, state, now).await.map(Some);
         }
         if step == (JobStep::CopyTracked { close: false }) {

@@ -2,21 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use drover_catalog::job::{JobPhase, SplitJob};
 use drover_catalog::{Catalog, MOVES_RANGES};
 use tokio::sync::watch;
 
-use super::{Driver, OBSERVE_TIMEOUT};
+use super::Driver;
 use crate::admission::may_begin;
 use crate::observation::Observation;
 
 impl Driver {
     /// Observes the source and the target. `is_seen` is true if this driver already knows when the current fence began.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
-    pub(super) async fn observe(&self, job: &SplitJob, catalog: &Catalog, is_seen: bool) -> Observation {
-        let deadline = Instant::now() + OBSERVE_TIMEOUT;
+    pub(super) async fn observe(
+        &self,
+        job: &SplitJob,
+        catalog: &Catalog,
+        is_seen: bool,
+        timeout: Duration,
+    ) -> Observation {
+        let deadline = Instant::now() + timeout;
         let (source, target) = tokio::join!(
             self.cluster.observe(job.source, job.id, deadline),
             self.cluster.observe(job.target, job.id, deadline)

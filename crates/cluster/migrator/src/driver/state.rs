@@ -29,6 +29,8 @@ const LAG_TTL: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub(super) struct DriverState {
     pub(super) measures: Measurements,
+    /// Whether the job was in a phase before its fence at the last observation.
+    pub(super) is_copying: bool,
     /// The copy's rate limiter.
     pub(super) rate: Option<RateLimit>,
     /// The tracker positions and time at the start of the last catch-up round.

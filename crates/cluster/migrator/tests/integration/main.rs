@@ -5,4 +5,5 @@
 
 mod keyspaces;
 mod moves;
+mod slow_target;
 mod support;

@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 use crate::support::{Fixture, Held, LEFT, LocalService, RIGHT, SPARE, range, soon};
 
 /// A pause budget that even a slow machine meets.
-fn generous_budget() -> JobOptions {
+pub fn generous_budget() -> JobOptions {
     JobOptions { max_pause_ms: 20_000, max_bytes_per_second: 0 }
 }
 
-fn ended(job: &SplitJob) -> bool {
+pub fn ended(job: &SplitJob) -> bool {
     job.phase.has_ended()
 }
 
@@ -239,28 +239,7 @@ async fn outrun_at(
 }
 
 /// The target's extra latency per row.
-const SLOW: Duration = Duration::from_millis(10);
-
-#[tokio::test(flavor = "multi_thread")]
-async fn one_export_serves_a_backlog_that_takes_several_rounds() {
-    const ROWS: u64 = 25;
-    let fixture = Fixture::without_tables(10 * SLOW).await;
-    // Its copy shows the driver how slow the target is.
-    fixture.put("xz", "v").await.unwrap();
-    fixture.here.held.send_replace(Held::All);
-    let _driven = fixture.drive(MigratorOptions { chunk_bytes: 1, ..MigratorOptions::default() });
-    let job = fixture.start(range("x", ""), LEFT, JobOptions { max_bytes_per_second: 0, ..generous_budget() }).await;
-    while fixture.here.received.load(Ordering::SeqCst) == 0 {
-        tokio::time::sleep(SLOW).await;
-    }
-    for n in 0..ROWS {
-        fixture.put(format!("x{n}"), "v").await.unwrap();
-    }
-    fixture.here.held.send_replace(Held::Nothing);
-    assert_eq!(fixture.job(job, ended).await.phase, JobPhase::Done);
-    let starts = fixture.here.exported_from.borrow().clone();
-    assert!(starts.starts_with(&[0, ROWS - 1]), "{starts:?}");
-}
+pub const SLOW: Duration = Duration::from_millis(10);
 
 /// Hazard H34.
 #[tokio::test(flavor = "multi_thread")]
