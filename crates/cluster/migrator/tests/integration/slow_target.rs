@@ -14,7 +14,8 @@ use crate::support::{Fixture, Held, LEFT, range, soon};
 
 /// Starts a job whose first chunk the target holds. That chunk shows the driver how slow the target is.
 async fn start_held(fixture: &Fixture, options: JobOptions) -> JobId {
-    fixture.put("x", "value").await.unwrap();
+    // Keys with digits sort before this one, so the backfill leaves them to the tracker.
+    fixture.put("xz", "value").await.unwrap();
     fixture.here.held.send_replace(Held::All);
     let job = fixture.start(range("x", ""), LEFT, options).await;
     while fixture.here.received.load(Ordering::SeqCst) == 0 {
