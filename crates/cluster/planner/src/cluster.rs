@@ -18,7 +18,7 @@ use drover_wire::proto::v1::replica_status::Suspicion;
 use crate::Observations;
 use crate::cpu::Cpu;
 use crate::figures::{Figures, Limits, group_bytes, max_replica_bytes};
-use crate::observations::{Attempt, GroupRecord};
+use crate::observations::{Attempt, GroupRecord, shortage_wait};
 use crate::work::Work;
 
 static UNOBSERVED: LazyLock<GroupRecord> = LazyLock::new(GroupRecord::default);
@@ -72,6 +72,9 @@ pub(crate) struct Node<'a> {
     pub peak_percent: u64,
     /// How long the node has been short of CPU.
     pub shortage: Duration,
+    /// Whether the node has been half idle for as long as a shortage must last. A shorter gap to a busy node does not show
+    /// that requests cost more there: while that node compacts, all clients wait for it.
+    pub stays_idle: bool,
     /// Whether the node has been busy since it shed load of which it had no more than its share.
     pub may_be_slow: bool,
 }
@@ -208,6 +211,7 @@ impl<'a> Cluster<'a> {
             cpu: status.and_then(Cpu::of),
             peak_percent: record.map_or(0, |record| record.peak_percent()),
             shortage: record.map_or(Duration::ZERO, |record| record.shortage),
+            stays_idle: record.is_some_and(|record| record.idle >= shortage_wait(self.policy)),
             may_be_slow: record.is_some_and(|record| record.may_be_slow),
         });
     }

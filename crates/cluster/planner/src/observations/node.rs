@@ -6,7 +6,7 @@ use std::time::Duration;
 use drover_catalog::{NodeEntry, Policy, PolicySetting};
 use drover_wire::proto::v1;
 
-use crate::cpu::{Cpu, SPARE_PERCENT};
+use crate::cpu::{Cpu, SPARE_PERCENT, WIDE_GAP_PERCENT};
 
 /// The polls in a row that a node must miss before it can be dead, however short `dead_after` is.
 const MIN_MISSED_POLLS: u32 = 3;
@@ -32,6 +32,8 @@ pub(crate) struct NodeRecord {
     pub has_restarted: bool,
     /// The time for which the node was short of CPU, less the time for which it was not, since it last shed load.
     pub shortage: Duration,
+    /// The time since the node was last too busy for a wide gap to any other.
+    pub idle: Duration,
     /// Whether the node has been busy since it shed load of which it had no more than its share.
     pub may_be_slow: bool,
     /// The time since the node last missed a poll or had a stalled or full disk, if that was in this term.
@@ -72,6 +74,8 @@ impl NodeRecord {
             self.busy_percents.pop_front();
         }
         self.may_be_slow &= self.peak_percent() >= SPARE_PERCENT;
+        let is_idle = cpu.is_some_and(|cpu| cpu.own_percent() + WIDE_GAP_PERCENT <= 100);
+        self.idle = if is_idle { self.idle + elapsed } else { Duration::ZERO };
         self.shortage = match cpu.is_some_and(Cpu::is_short) {
             true => (self.shortage + elapsed).min(2 * shortage_wait(policy)),
             false => self.shortage.saturating_sub(elapsed),

@@ -79,7 +79,8 @@ fn ratios(cluster: &Cluster, source: &Group, piece: &Piece, to: &Destination) ->
             // Its own requests may be cheaper than the donor's, which only its CPU shows. A narrow gap proves nothing,
             // because every follower has one, and a join would undo a split that relies on it.
             let measured = node.percent_with(change, donor)? as f64 / percent as f64;
-            if node.cpu?.own_percent() + WIDE_GAP_PERCENT <= percent { modelled?.min(measured) } else { modelled? }
+            let is_wide = node.stays_idle && node.cpu?.own_percent() + WIDE_GAP_PERCENT <= percent;
+            if is_wide { modelled?.min(measured) } else { modelled? }
         } else {
             // A node that is busy with other groups gets its own relief, and must not prevent the donor's. It counts as
             // no busier than the donor would be as a follower.

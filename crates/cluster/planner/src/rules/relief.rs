@@ -36,7 +36,9 @@ pub(super) fn run(round: &mut Round) {
     // A group that is founded outside the leaders' zone would hand its leadership straight back.
     let best = fit.clone().map(|node| node.rank).min();
     let fit = fit.filter(|node| Some(node.rank) == best);
-    let share = |node: &Node| Some(Share { cpu: node.cpu?, peak_percent: node.peak_percent, load: node.load? });
+    let share = |&Node { cpu, peak_percent, stays_idle, load, .. }| {
+        Some(Share { cpu: cpu?, peak_percent, stays_idle, load: load? })
+    };
     let mut nodes: Vec<Measured> = fit.filter_map(|node| Some(Measured { node, share: share(node)? })).collect();
     let Some(level) = nodes.iter().map(|one| one.share.level()).reduce(Level::plus) else { return };
     // Under writes, only one node in three leads a busy group. Their shares are even if they equal each other.

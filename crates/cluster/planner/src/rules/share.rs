@@ -38,6 +38,8 @@ pub(super) struct Share {
     pub cpu: Cpu,
     /// Counts for a receiver, because a saturated node also idles briefly, when its clients wait for another.
     pub peak_percent: u64,
+    /// See [`Node::stays_idle`](crate::cluster::Node::stays_idle).
+    pub stays_idle: bool,
     pub load: u64,
 }
 
@@ -89,7 +91,7 @@ impl Share {
 
     fn surplus_by_cpu(self, receiver: Self) -> Option<u64> {
         let [busy, idle] = [self.cpu, receiver.cpu].map(|cpu| Level { amount: cpu.busy, limit: cpu.limit });
-        let is_wide = self.cpu.percent() >= receiver.peak_percent + WIDE_GAP_PERCENT;
+        let is_wide = receiver.stays_idle && self.cpu.percent() >= receiver.peak_percent + WIDE_GAP_PERCENT;
         is_wide.then(|| self.load_of(busy.excess_over(busy.plus(idle))))
     }
 
@@ -105,7 +107,12 @@ mod tests {
 
     #[test]
     fn a_move_aims_at_equal_shares_within_the_receivers_spare_cpu() {
-        let node = |(busy, load)| Share { cpu: Cpu { limit: 1_000, busy, own: busy }, peak_percent: busy / 10, load };
+        let node = |(busy, load)| Share {
+            cpu: Cpu { limit: 1_000, busy, own: busy },
+            peak_percent: busy / 10,
+            stays_idle: true,
+            load,
+        };
         // Columns: the receiver's millicores and load, the average load, and what leaves a saturated node with 900/s.
         for (name, receiver, average, expected) in [
             ("one group on three nodes", (400, 0), 300, Some(300)),

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drover_catalog::PolicySetting::{GroupBytes, GroupLoad};
+use drover_catalog::PolicySetting::{GroupBytes, GroupLoad, LeaderCooldown};
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent};
 use drover_catalog::{CatalogCommandKind as Kind, features};
 use drover_planner::{Rule, Step, Subject, explain};
@@ -102,6 +102,23 @@ fn grow(seeds: Range<u64>) {
         }
     }
     assert!(failures.is_empty(), "{failures:#?}");
+}
+
+#[test]
+fn a_saturated_node_sheds_its_share_only_if_it_stays_slow() {
+    let mut world = cluster(9, 216_000, Vec::new());
+    world.settle(10);
+    world.set(LeaderCooldown, 60_000);
+    world.run(3);
+    let (settled, leader) = (world.log.len(), world.leaders[&GroupId(world.owners()[0])].0.0);
+    // Columns: for how many rounds of 5 s the node is slow, and whether the planner reacts.
+    for (rounds, reacts) in [(10, false), (10, false), (30, true)] {
+        world.machine(leader).slower_percent = 200;
+        (0..rounds).for_each(|_| world.round());
+        world.machine(leader).slower_percent = 0;
+        world.run(2);
+        assert_eq!(world.log.len() > settled, reacts, "{}", world.history());
+    }
 }
 
 #[test]
