@@ -5,13 +5,19 @@
 #   SIZES="3 6 9"          numbers of nodes, ascending from 3 to at most 9
 #   MILLICORES=100         each node's quota; all nodes and the clients must fit the machine
 #   ROWS="get put tenants bank"    mixes of `drover bench`; `tenants` is `bank` within each of TENANTS=36 ranges
-#   ROUNDS=3               measurements of each figure, of SECONDS_EACH=8, because one flush takes seconds of a node's quota
+#   ROUNDS=3               measurements of each figure
 #   AGED=true              first run each workload until its records expire as fast as they are written
-#   REST_SECONDS=20        time without a change after which the cluster counts as settled
-#   SETTLE_SECONDS=300     time after which a workload is measured although the cluster has not settled
-#   POLICY="interval=2s group_cooldown=6s leader_cooldown=10s merge_after=60s"    and statistics windows of WINDOW=1s
 #   WITH_ETCD=true         `false` omits etcd
 #   CLIENTS_PER_NODE=64   KEYS=20000   ACCOUNTS=5000   PERIOD_US=20000   CGROUP_PARENT=/sys/fs/cgroup
+#
+# Under Drover's writes, a compaction takes half of a node's quota for 30 s in every two minutes. The measurements must span
+# that cycle, and the planner must outwait it. So these settings have one default for those writes, and a shorter one otherwise:
+#
+#   SECONDS_EACH=40, or 8          length of a measurement
+#   REST_SECONDS=100, or 20        time without a change after which the cluster counts as settled
+#   SETTLE_SECONDS=900, or 300     time after which a workload is measured although the cluster has not settled
+#   WINDOW=10s, or 1s              length of a statistics window
+#   POLICY="group_cooldown=30s merge_after=2m", or "interval=2s group_cooldown=6s leader_cooldown=10s merge_after=60s"
 
 # shellcheck shell=bash
 
@@ -20,17 +26,12 @@ MILLICORES="${MILLICORES:-100}"
 ALL_ROWS="get put tenants bank"
 ROWS="${ROWS:-$ALL_ROWS}"
 ROUNDS="${ROUNDS:-3}"
-SECONDS_EACH="${SECONDS_EACH:-8}"
 AGED="${AGED:-true}"
-REST_SECONDS="${REST_SECONDS:-20}"
-SETTLE_SECONDS="${SETTLE_SECONDS:-300}"
-POLICY="${POLICY:-interval=2s group_cooldown=6s leader_cooldown=10s merge_after=60s}"
 CLIENTS_PER_NODE="${CLIENTS_PER_NODE:-64}"
 KEYS="${KEYS:-20000}"
 ACCOUNTS="${ACCOUNTS:-5000}"
 TENANTS="${TENANTS:-36}"
 WITH_ETCD="${WITH_ETCD:-true}"
-export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-1s}"
 export DROVER_TXN_MAX_AGE_MS=20s
 source "$ROOT/scripts/benchmarks/lib/results.sh"
 source "$ROOT/scripts/benchmarks/lib/quota.sh"
@@ -40,11 +41,18 @@ declare -A MARKS=([get]=2.5 [put]=2.5 [tenants]=2 [bank]=0.9)
 # Removing a request's record is a part of its cost, which a new cluster does not pay yet. A put's record lasts for the
 # timeout and two minutes, and a transaction's for `txn.max_age_ms`.
 declare -A AGE_SECONDS=([put]=150 [tenants]=30 [bank]=30)
-# Under puts, a compaction takes half of a node's quota for 30 s in every two minutes. Their measurements last this many
-# times as long, to span that cycle. The planner is paused meanwhile, because its short timers would react to each compaction.
-declare -A STRETCH=([drover-put]=5)
 # By ROW:NODES, the data groups, and whether the planner was still acting.
 declare -A LAYOUT
+
+# Applies the defaults of a workload.
+#   choose_times SYSTEM ROW
+choose_times() {
+    local times=(40 100 900 10s "group_cooldown=30s merge_after=2m")
+    [[ "$1" == drover && "$2" != get ]] || times=(8 20 300 1s "interval=2s group_cooldown=6s leader_cooldown=10s merge_after=60s")
+    EACH="${SECONDS_EACH:-${times[0]}}" REST="${REST_SECONDS:-${times[1]}}" SETTLE="${SETTLE_SECONDS:-${times[2]}}"
+    export DROVER_STATISTICS_WINDOW_MS="${WINDOW:-${times[3]}}"
+    ROW_POLICY="${POLICY:-${times[4]}}"
+}
 
 # Replaces the calling subshell with the load generator.
 #   exec_load SYSTEM ROW SECONDS NODES
@@ -72,7 +80,7 @@ fill() {
 measure() {
     local round
     for ((round = 1; round <= ROUNDS; round++)); do
-        record "$1-$2:${3:-${#PIDS[@]}}" generate "$1" "$2" $((SECONDS_EACH * ${STRETCH[$1-$2]:-1}))
+        record "$1-$2:${3:-${#PIDS[@]}}" generate "$1" "$2" "$EACH"
     done
 }
 
@@ -88,22 +96,22 @@ has_acted() {
     comm -23 "$NODES/actions" "$NODES/printed" | grep . >&2 && mv "$NODES/actions" "$NODES/printed"
 }
 
-# Adds nodes under a workload, and keeps it running until nothing has changed for REST_SECONDS.
+# Adds nodes under a workload, and keeps it running until nothing has changed for a while.
 #   settle ROW NODES
 settle() {
     local began="$SECONDS" changed idle
     idle="$(idle_ms)"
-    exec_load drover "$1" $((SETTLE_SECONDS + 600)) "$2" >/dev/null &
+    exec_load drover "$1" $((SETTLE + 600)) "$2" >/dev/null &
     HELPERS=("$!")
     while ((${#PIDS[@]} < $2)); do add_node; done
     changed="$SECONDS"
-    while ((SECONDS - changed < REST_SECONDS && changed - began <= SETTLE_SECONDS)); do
+    while ((SECONDS - changed < REST && changed - began <= SETTLE)); do
         sleep 2
         kill -0 "${HELPERS[0]}" || die "the load generator has failed"
         ! has_acted && is_at_rest || changed="$SECONDS"
     done
     LAYOUT[$1:$2]="$(data_groups)"
-    ((changed - began <= SETTLE_SECONDS)) || LAYOUT[$1:$2]+=", not settled"
+    ((changed - began <= SETTLE)) || LAYOUT[$1:$2]+=", not settled"
     say "$1, $2 nodes: the last change came after $((changed - began)) s; data groups: ${LAYOUT[$1:$2]}"
     # With under a fifth of a core idle, no node has CPU to spare, and the planner stops.
     (($(idle_ms) - idle > 200 * (SECONDS - began))) || echo "warning: the machine is full, so the quotas are not the limit" >&2
@@ -114,16 +122,16 @@ settle() {
 run_drover() {
     local size row
     for row in $ROWS; do
-        start_planned
+        choose_times drover "$row"
+        POLICY="$ROW_POLICY" start_planned
         fill drover
         eventually drover balance pause
         [[ "$AGED" != true || ! -v "AGE_SECONDS[$row]" ]] || generate drover "$row" "${AGE_SECONDS[$row]}" >/dev/null
         [[ "$(data_groups)" == 1 ]] || die "the planner split the only group before the first measurement"
         measure drover "$row" base
+        eventually drover balance resume
         for size in $SIZES; do
-            eventually drover balance resume
             settle "$row" "$size"
-            [[ ! -v "STRETCH[drover-$row]" ]] || eventually drover balance pause
             measure drover "$row"
             ! has_acted || [[ "${LAYOUT[$row:$size]}" == *settled ]] || LAYOUT[$row:$size]+=", not settled"
         done
@@ -133,6 +141,7 @@ run_drover() {
 
 run_etcd() {
     local size row
+    choose_times etcd put
     for size in $SIZES; do
         start_etcd "$size"
         # shellcheck disable=SC2034  # Exported by cluster.sh.

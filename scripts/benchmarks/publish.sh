@@ -12,7 +12,7 @@
 
 # shellcheck shell=bash
 
-HOURLY="peers redis etcd growth steady data s3 aws move failover"
+BY_DEFAULT="peers redis etcd growth steady data s3 aws move failover"
 declare -A TRIAL_SETTINGS=(
     [peers]="KEYS=2000"
     [redis]="KEYS=2000"
@@ -73,12 +73,12 @@ if [[ "${1:-}" == --trial ]]; then
     TRIAL=true OUTPUT=target/bench/trial
     shift
 fi
-NAMES="${*:-$HOURLY}"
+NAMES="${*:-$BY_DEFAULT}"
 "$TRIAL" || [[ "$BUILD" != "$UNKNOWN_BUILD" ]] || die "set BUILD to say what --binary is; see scripts/bench publish --help"
 
 # Everything that can be checked or installed comes first, while somebody may still be watching.
 for name in $NAMES; do
-    [[ -v "TRIAL_SETTINGS[$name]" ]] || die "'$name' has no published table; choose among: $HOURLY volume"
+    [[ -v "TRIAL_SETTINGS[$name]" ]] || die "'$name' has no published table; choose among: $BY_DEFAULT volume"
     page_of "<!-- bench: $name -->" >/dev/null
     [[ ! "$name" =~ ^(peers|growth)$ ]] || page_of "<!-- bench: $name headline -->" >/dev/null
 done
