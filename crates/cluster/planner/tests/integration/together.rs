@@ -110,13 +110,16 @@ fn a_saturated_node_sheds_its_share_only_if_it_stays_slow() {
     world.settle(10);
     world.set(LeaderCooldown, 60_000);
     world.run(3);
-    let (settled, leader) = (world.log.len(), world.leaders[&GroupId(world.owners()[0])].0.0);
-    // Columns: for how many rounds of 5 s the node is slow, and whether the planner reacts.
-    for (rounds, reacts) in [(10, false), (10, false), (30, true)] {
-        world.machine(leader).slower_percent = 200;
-        (0..rounds).for_each(|_| world.round());
-        world.machine(leader).slower_percent = 0;
-        world.run(2);
+    let settled = world.log.len();
+    let leaders: Vec<u64> = world.owners().into_iter().map(|group| world.leaders[&GroupId(group)].0.0).collect();
+    // Columns: for how many rounds of 5 s each node is slow, and whether the planner reacts.
+    for (rounds, reacts) in [(10, false), (30, true)] {
+        for leader in &leaders {
+            world.machine(*leader).slower_percent = 200;
+            (0..rounds).for_each(|_| world.round());
+            world.machine(*leader).slower_percent = 0;
+            world.run(3);
+        }
         assert_eq!(world.log.len() > settled, reacts, "{}", world.history());
     }
 }
