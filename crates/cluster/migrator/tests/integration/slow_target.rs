@@ -48,7 +48,7 @@ async fn a_copy_that_throttling_cannot_save_sends_full_chunks() {
     let _driven = fixture.drive(MigratorOptions { chunk_bytes, slowest_writers, catch_up, ..Default::default() });
     let job = start_held(&fixture, JobOptions { max_pause_ms: 5_000, max_bytes_per_second: 0 }).await;
     let write = async {
-        for n in 0.. {
+        for n in 0..u32::MAX {
             fixture.put(format!("x{n}"), vec![b'v'; 100 << 10]).await.unwrap();
             if n >= 40 {
                 fixture.here.held.send_replace(Held::Nothing);
