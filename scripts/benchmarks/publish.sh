@@ -26,6 +26,8 @@ declare -A TRIAL_SETTINGS=(
     [failover]="SECONDS_EACH=6"
     [volume]="MEGABYTES=200;POLICY=group_bytes=130MB dead_after=10s"
 )
+# The load generators besides `drover bench`. Each takes minutes to build, so only those of the named benchmarks are built.
+declare -A GENERATORS=([peers]=etcd [etcd]=etcd [redis]=resp [steady]=resp [aws]=aws [s3]=s3)
 PAGES=(README.md docs/reference/benchmarks.md)
 END_OF_TABLE='<!-- /bench -->'
 
@@ -77,14 +79,16 @@ NAMES="${*:-$BY_DEFAULT}"
 "$TRIAL" || [[ "$BUILD" != "$UNKNOWN_BUILD" ]] || die "set BUILD to say what --binary is; see scripts/bench publish --help"
 
 # Everything that can be checked or installed comes first, while somebody may still be watching.
+PROGRAMS=()
 for name in $NAMES; do
     [[ -v "TRIAL_SETTINGS[$name]" ]] || die "'$name' has no published table; choose among: $BY_DEFAULT volume"
     page_of "<!-- bench: $name -->" >/dev/null
     [[ ! "$name" =~ ^(peers|growth)$ ]] || page_of "<!-- bench: $name headline -->" >/dev/null
+    [[ ! -v "GENERATORS[$name]" ]] || PROGRAMS+=("drover-${GENERATORS[$name]}-bench")
 done
 have jq || die "jq is missing; install it with: apt-get install jq"
 "$TRIAL" || require_space "$([[ "$NAMES" == *volume* ]] && echo 15000 || echo 8000)"
-require_programs drover-{etcd,resp,aws,s3}-bench
+((${#PROGRAMS[@]} == 0)) || require_programs "${PROGRAMS[@]}"
 for tools in etcd redis python; do scripts/setup "--$tools"; done
 mkdir -p "$OUTPUT"
 if "$TRIAL"; then
