@@ -3,7 +3,7 @@
 name: drover
 
 x-container: &container
-  image: localhost/drover:0.8.0
+  image: localhost/drover:0.9.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]

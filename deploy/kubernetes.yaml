@@ -74,7 +74,7 @@ spec:
             topologyKey: kubernetes.io/hostname
       containers:
         - name: drover
-          image: localhost/drover:0.8.0
+          image: localhost/drover:0.9.0
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:
