@@ -3,20 +3,39 @@
 Nodes that have lost all their volumes look like new ones, so only an installation may found a cluster:
 
 - `helm template` cannot tell an installation from an upgrade. Its lookups return nothing, not even an empty list.
-- An upgrade that corrects a failed installation takes over from the unfinished Job.
+- An installation over a kept history is rendered as revision 1, but stored as the next. It founds if the release was
+  uninstalled. If it replaces a failed release, it counts as an upgrade.
+- An upgrade that corrects a failed installation takes over from the unfinished Job, unless a rollback created that Job.
 - A rollback creates the installation's Job again. Helm has stored a record of the next revision by then, with or without
   hooks. So the Job founds only while its own revision has a record, and the next has none.
 - After many failed upgrades, Helm may prune the next record before the Job's own. So the Job also has a deadline.
 */}}
 {{- $always := (.Values.init).always }}
+{{- $records := printf "sh.helm.release.v1.%s.v" .Release.Name }}
+{{- $revision := .Release.Revision }}
 {{- $deadline := "" }}
 {{- with and (not $always) (lookup "batch/v1" "Job" .Release.Namespace "") }}
+{{- $isNew := $.Release.IsInstall }}
 {{- if $.Release.IsInstall }}
+{{- range (lookup "v1" "Secret" $.Release.Namespace "").items }}
+{{- $number := trimPrefix $records .metadata.name | atoi }}
+{{- if and (hasPrefix $records .metadata.name) (ge $number $revision) }}
+{{- $revision = add1 $number }}
+{{- $isNew = eq (dig "labels" "status" "" .metadata) "uninstalled" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if $isNew }}
 {{- $deadline = now | dateModify "24h" | unixEpoch }}
 {{- else }}
 {{- range .items }}
 {{- if and (regexMatch (printf "^%s-init(-[0-9]+)?$" $name) .metadata.name) (not (.status).succeeded) }}
+{{- /* A rollback's Job is not older than the record that follows its revision. */}}
+{{- $next := trimPrefix (print $name "-init") .metadata.name | trimPrefix "-" | default "1" | add1 }}
+{{- $superseded := dig "metadata" "creationTimestamp" "" (lookup "v1" "Secret" $.Release.Namespace (print $records $next)) }}
+{{- if or (eq $next $revision) (lt .metadata.creationTimestamp $superseded) }}
 {{- $deadline = dig "annotations" "drover/found-until" $deadline .metadata }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -26,7 +45,7 @@ Nodes that have lost all their volumes look like new ones, so only an installati
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-init{{ if .Release.IsUpgrade }}-{{ .Release.Revision }}{{ end }}
+  name: {{ $name }}-init{{ if or .Release.IsUpgrade (gt $revision 1) }}-{{ $revision }}{{ end }}
   {{- include "drover.metadata" (list $ (dict "annotations" (empty $deadline | ternary dict (dict "drover/found-until" $deadline)))) }}
 spec:
   backoffLimit: 20
@@ -73,9 +92,9 @@ spec:
         - name: revisions
           projected:
             sources:
-              {{- range $path, $revision := dict "own" .Release.Revision "next" (add1 .Release.Revision) }}
+              {{- range $path, $number := dict "own" $revision "next" (add1 $revision) }}
               - secret:
-                  name: sh.helm.release.v1.{{ $.Release.Name }}.v{{ $revision }}
+                  name: {{ $records }}{{ $number }}
                   optional: true
                   items: [{key: release, path: {{ $path }}}]
               {{- end }}

@@ -91,6 +91,52 @@ found_only_until_a_deadline() {
     sh -c "date() { echo $(date -d '25 hours' +%s); }; $script" echo founded | grep 'nothing was founded'
 }
 
+# Runs a Job's command with the Secrets that the kubelet would mount, and prints "founded" instead of running `drover init`.
+run_job() {
+    local pod secret path
+    pod="$(kubectl get job "$1" -o json | jq .spec.template.spec)"
+    rm -f revisions/*
+    while read -r secret path; do
+        ! kubectl get secret "$secret" &>/dev/null || touch "revisions/$path"
+    done < <(jq -r '.volumes[] | select(.name == "revisions").projected.sources[].secret | "\(.name) \(.items[0].path)"' <<<"$pod")
+    sh -c "$(jq -r '.containers[0].command[2] | gsub("/etc/drover/"; "")' <<<"$pod")" echo founded
+}
+
+found_again_only_after_an_uninstallation() {
+    local release=(again deploy/helm --no-hooks --set storage.className=none)
+    local has_no_job=(holds 'all(.items[].metadata; .deletionTimestamp or (.name | startswith("again-") | not))' jobs)
+    helm upgrade --install "${release[@]}"
+    run_job again-drover-init | grep -x founded
+    helm uninstall again --keep-history
+    helm upgrade --install "${release[@]}"
+    run_job again-drover-init-2 | grep -x founded
+
+    # The Job has succeeded, and its TTL has passed.
+    kubectl delete job again-drover-init-2
+    helm upgrade --install "${release[@]}"
+    "${has_no_job[@]}"
+    helm rollback again 2 --no-hooks
+    run_job again-drover-init-2 | grep 'nothing was founded'
+    # The rollback's Job is unfinished, but there is nothing to take over from it.
+    helm upgrade "${release[@]}"
+    "${has_no_job[@]}"
+    kubectl label secret sh.helm.release.v1.again.v5 status=failed --overwrite
+    helm template "${release[@]}" --dry-run=server >rendered.yaml
+    refused 0 grep -c 'kind: Job' rendered.yaml
+
+    # By name, the record of revision 10 sorts before that of 2.
+    for _ in {6..10}; do
+        helm upgrade "${release[@]}"
+    done
+    helm uninstall again --keep-history
+    helm install --replace "${release[@]}"
+    run_job again-drover-init-11 | grep -x founded
+    helm uninstall again --keep-history
+    helm rollback again 11 --no-hooks
+    run_job again-drover-init-11 | grep 'nothing was founded'
+    helm uninstall again
+}
+
 keep_the_nodes_off_a_shared_machine() {
     helm install small deploy/helm --set 'nodeSelector.kubernetes\.io/hostname=a6'
     eventually holds '[.items[] | .spec.nodeName // (.status.conditions[0].message | match("anti-affinity").string)] | sort ==
@@ -189,5 +235,5 @@ upgrade_from_the_released_manifest() {
 }
 
 steps start_control_plane create_surroundings install_as_in_the_manual found_only_until_a_deadline open_a_port_in_a_rollout \
-    keep_the_nodes_off_a_shared_machine spread_the_recovery_pods install_a_second_release revoke_as_in_the_manual \
-    upgrade_from_the_released_chart upgrade_from_the_released_manifest
+    found_again_only_after_an_uninstallation keep_the_nodes_off_a_shared_machine spread_the_recovery_pods install_a_second_release \
+    revoke_as_in_the_manual upgrade_from_the_released_chart upgrade_from_the_released_manifest
