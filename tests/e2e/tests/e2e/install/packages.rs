@@ -1,7 +1,7 @@
 //! The tarball, the Debian package and their systemd units.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 
@@ -11,18 +11,42 @@ use super::{in_checkout, output, package, read, run, try_run};
 
 const UNITS: [&str; 3] = ["drover.service", "drover-backup.service", "drover-standby.service"];
 
-/// Starts an installed unit on a host of its own, with its user, its variables and its one writable directory.
+/// A setting of an installed unit.
+fn unit_setting(root: &Path, unit: &str, name: &str) -> String {
+    let unit = read(root.join(format!("usr/lib/systemd/system/{unit}.service")));
+    unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).expect(name).to_owned()
+}
+
+/// The id of an installed user, which is also that of its group.
+fn user_id(root: &Path, name: &str) -> u32 {
+    let users = read(root.join("etc/passwd"));
+    let start = format!("{name}:x:");
+    users.lines().find_map(|line| line.strip_prefix(&start)?.split(':').next()?.parse().ok()).expect(name)
+}
+
+/// Starts an installed unit on a host of its own, with its user, its variables, its umask and its one writable directory.
 fn start_unit<'a>(sandbox: &'a Sandbox, name: &str, variables: &[(&str, &str)]) -> Host<'a> {
     let root = sandbox.root();
-    let unit = read(root.join(format!("usr/lib/systemd/system/{name}.service")));
-    let setting = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap();
-    let (users, user) = (read(root.join("etc/passwd")), format!("{}:x:", setting("User")));
-    let uid = users.lines().find_map(|line| line.strip_prefix(&user)?.split(':').next()?.parse().ok()).unwrap();
-    let mut host = sandbox.host(name, uid, Some(&format!("/var/lib/{}", setting("StateDirectory"))));
+    let setting = |setting: &str| unit_setting(&root, name, setting);
+    let state = format!("/var/lib/{}", setting("StateDirectory"));
+    let mut host = sandbox.host(name, user_id(&root, &setting("User")), Some(&state));
+    let mode = u32::from_str_radix(&setting("StateDirectoryMode"), 8).unwrap();
+    fs::set_permissions(sandbox.dir().join("volumes").join(name), fs::Permissions::from_mode(mode)).unwrap();
     host.env.extend(variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())));
     let file = read(root.join(setting("EnvironmentFile").trim_start_matches(['-', '/'])));
-    host.start(&["sh", "-aec", &format!("{file}\nexec {}", setting("ExecStart"))]);
+    host.start(&["sh", "-aec", &format!("{file}\numask {}\nexec {}", setting("UMask"), setting("ExecStart"))]);
     host
+}
+
+/// The follower's unit can read every file that the schedule's unit has written, and the node's user can read none.
+fn assert_only_the_follower_shares_the_backups(root: &Path, backup: &Host<'_>) {
+    let verify = ["drover", "backup", "verify", "/var/lib/drover-backup/repository"];
+    let [user, group] =
+        ["User", "SupplementaryGroups"].map(|name| user_id(root, &unit_setting(root, "drover-standby", name)));
+    run(&mut backup.command_as(user, group, &verify));
+    let node = user_id(root, "drover");
+    let error = try_run(&mut backup.command_as(node, node, &verify)).unwrap_err();
+    assert!(error.contains("Permission denied"), "{error}");
 }
 
 fn assert_complete(prefix: &Path, zsh_directory: &str) {
@@ -114,6 +138,7 @@ async fn the_debian_package_runs_the_first_session_and_its_units_and_a_purge_kee
     let backup = start_unit(&sandbox, "drover-backup", &[("DROVER_ENDPOINTS", "drover:7400")]);
     let list = backup.command(&["drover", "backup", "list", "/var/lib/drover-backup/repository"]);
     wait_output(list, |list| list.contains("complete")).await;
+    assert_only_the_follower_shares_the_backups(&root, &backup);
     backup.stop();
 }
 

@@ -132,9 +132,15 @@ pub struct Host<'a> {
 
 impl Host<'_> {
     pub fn command(&self, argv: &[impl AsRef<OsStr>]) -> Command {
+        self.command_as(self.user, self.user, argv)
+    }
+
+    /// A command of a user who is in its own group and in `group`.
+    pub fn command_as(&self, user: u32, group: u32, argv: &[impl AsRef<OsStr>]) -> Command {
         let mut command = self.sandbox.enter();
         command.args(["nsenter", &format!("--net=/run/netns/{}", self.id)]);
-        command.args(["chroot", &format!("--userspec={0}:{0}", self.user)]).arg(self.sandbox.dir().join(&self.id));
+        command.args(["chroot", &format!("--userspec={user}:{user}"), &format!("--groups={group}")]);
+        command.arg(self.sandbox.dir().join(&self.id));
         command.args(argv).envs(self.env.clone());
         command
     }
