@@ -73,7 +73,7 @@ pub use format::manifest::Settings;
 pub use format::note::Existing;
 pub use location::Location;
 pub use plan::failures::Failures;
-pub use plan::patch::{Outcome, Tally};
+pub use plan::patch::{Outcome, Tally, is_lock};
 pub use plan::retention::Retention;
 pub use plan::schedule::{Due, Schedule};
 pub use plan::window::WriteWindow;

@@ -1,8 +1,11 @@
 //! `drover load` writes batches to a real cluster.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use drover_client::{Grant, LockOptions};
 use drover_testkit::Cluster;
+use serde_json::json;
 
 use crate::cli::Cli;
 
@@ -66,4 +69,47 @@ async fn a_dump_and_a_load_keep_expiry_times_or_refuse() {
     assert!(dry.out.contains("would delete the key") && dry.err.contains("1 row(s) have expired"), "{}", dry.err);
     assert!(load("").await.err.contains("1 row(s) had already expired"));
     assert_eq!((stored().await, load("--verify").await.code), (before[1..].to_vec(), 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_neither_breaks_nor_revives_a_lock() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap();
+    let path = cluster.dir().join("old.jsonl");
+    let options = LockOptions::default().ttl(Duration::from_hours(1));
+    let guard = client.lock_with("held", options).await.unwrap();
+    let lock = "drover-lock/1 000000000000000000000000000000ab 65537 ";
+    let expired = "1500000000000.0";
+    for held in [
+        json!({"key": "held", "value": lock, "expire_at": expired}),
+        json!({"key": "held", "value": "data", "expire_at": expired}),
+        json!({"key": "held", "value": "data"}),
+    ] {
+        let free = json!({"key": "free", "value": lock, "expire_at": "4000000000000.0"});
+        let plain = json!({"key": "plain", "value": "1"});
+        std::fs::write(&path, format!("{held}\n{free}\n{plain}\n")).unwrap();
+        for flags in ["", "--parallel 1", "--drop-expiry"] {
+            let loaded = cli.run(&format!("load {} --timeout 60s {flags}", path.display())).await;
+            assert_eq!(loaded.out, "1 of 3 rows written, 0 malformed, 2 skipped (lock)\n", "{}", loaded.err);
+            assert_eq!(loaded.code, 0);
+            assert_eq!(client.holder("held").await.unwrap().map(|holder| holder.token), Some(guard.token()));
+            assert_eq!(cli.text("kv scan --keys-only").await, "held\nplain\n");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_may_only_write_loads_with_a_warning() {
+    let cluster = Cluster::builder().with_tls().start_alone(None).await.unwrap();
+    let root = cluster.client().await.unwrap();
+    root.create_role("ingest", &[Grant::Write("".into())]).await.unwrap();
+    root.create_user("ingest", &["ingest"]).await.unwrap();
+    cluster.certs().issue("ingest");
+    let path = cluster.dir().join("rows.csv");
+    std::fs::write(&path, "a,1\nb,2\n").unwrap();
+    let cli = Cli::of(&cluster);
+    let loaded = cli.run(&format!("load {} --user ingest --timeout 60s", path.display())).await;
+    assert!(loaded.code == 0 && loaded.err.contains("could not check that none holds a lock"), "{}", loaded.err);
+    assert_eq!(cli.text("kv scan").await, "a\t1\nb\t2\n");
 }

@@ -6,6 +6,7 @@
 //!
 //! - The last row of a key wins, although batches are written concurrently.
 //! - A row keeps its expiry time. If that has passed, the row deletes its key.
+//! - A load neither writes a lock nor replaces one. It can keep the second promise only for keys that it may read.
 //! - A load is not atomic. If it stops, it reports how far it got.
 //! - A malformed row is skipped and counted, and the exit code is then not zero.
 
@@ -46,10 +47,11 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let client = global.connect().await?;
     check_not_attached(&client).await?;
     source.check().context("nothing was written")?;
-    let Counts { rows, malformed } = write::run(&client, source, args.parallel.into()).await?;
-    let written = rows - malformed;
-    let text = format!("{written} of {rows} rows written, {malformed} malformed");
-    global.print(output, &text, json!({ "rows": rows, "written": written, "malformed": malformed }))?;
+    let counts = write::run(&client, source, args.parallel.into()).await?;
+    let Counts { rows, malformed, locks } = counts;
+    let written = counts.written();
+    let text = format!("{written} of {rows} rows written, {}", counts.skipped());
+    global.print(output, &text, json!({ "rows": rows, "written": written, "malformed": malformed, "locks": locks }))?;
     Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
 }
 
@@ -73,7 +75,7 @@ async fn check_not_attached(client: &Client) -> Result<(), Error> {
 fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
     let (limits, mut lines, mut oversized) = (Limits::default(), Vec::new(), None);
     let (now_ms, mut expired) = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis(), 0_u64);
-    let Counts { rows, malformed } = source.read(&source.bar(), |Row { line, key, value, expire_at, .. }| {
+    let counts = source.read(&source.bar(), |Row { line, key, value, expire_at, .. }| {
         if key.len() > limits.key_bytes || value.len() > limits.value_bytes {
             oversized.get_or_insert(line);
         }
@@ -96,9 +98,11 @@ fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Res
     if expired > 0 {
         notice(&format!("warning: {expired} row(s) have expired, and would delete their keys, even with newer values"));
     }
-    let valid = rows - malformed;
-    lines.push(format!("{valid} of {rows} rows would be written, {malformed} malformed"));
-    let object = json!({ "dry_run": true, "rows": rows, "valid": valid, "written": 0, "malformed": malformed });
+    let Counts { rows, malformed, locks } = counts;
+    let valid = counts.written();
+    lines.push(format!("{valid} of {rows} rows would be written, {}", counts.skipped()));
+    let object =
+        json!({ "dry_run": true, "rows": rows, "valid": valid, "written": 0, "malformed": malformed, "locks": locks });
     global.print_lines(output, lines, object)?;
     Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
 }

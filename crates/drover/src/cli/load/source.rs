@@ -7,6 +7,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 
 use anyhow::Context;
+use drover_backup::is_lock;
 use drover_records::{Error, Item, Layout, Reader, Row};
 use indicatif::ProgressBar;
 
@@ -24,9 +25,25 @@ pub struct Source {
 /// The rows that were read.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Counts {
-    /// Includes the malformed ones.
+    /// Includes the malformed ones and the locks.
     pub rows: u64,
     pub malformed: u64,
+    /// The rows that are skipped because they are locks, or would replace one.
+    pub locks: u64,
+}
+
+impl Counts {
+    pub fn written(self) -> u64 {
+        self.rows - self.malformed - self.locks
+    }
+
+    /// The end of a summary, which counts the rows that are not written.
+    pub fn skipped(self) -> String {
+        match self.locks {
+            0 => format!("{} malformed", self.malformed),
+            locks => format!("{} malformed, {locks} skipped (lock)", self.malformed),
+        }
+    }
 }
 
 impl Source {
@@ -60,7 +77,7 @@ impl Source {
         self.size.map_or_else(ProgressBar::new_spinner, sized)
     }
 
-    /// Passes each valid row to `each`. Blocks.
+    /// Passes each valid row that is not a lock to `each`. Blocks.
     pub fn read(&self, bar: &ProgressBar, mut each: impl FnMut(Row) -> ControlFlow<()>) -> anyhow::Result<Counts> {
         let (mut counts, mut repeats) = (Counts::default(), Repeats::new(EXACT_KEYS));
         let report = |text: &str| bar.suspend(|| notice(text));
@@ -77,6 +94,13 @@ impl Source {
                         _ => {}
                     }
                     counts.malformed += 1;
+                }
+                Item::Row(row) if is_lock(&row.value) => {
+                    if counts.locks == 0 {
+                        let why = "locks are skipped, because loading one could give it two holders";
+                        report(&format!("warning: line {}: {why}", row.line));
+                    }
+                    counts.locks += 1;
                 }
                 Item::Row(row) => {
                     repeats.add(row.line, &row.key);

@@ -3,6 +3,9 @@
 //! A thread reads rows into a bounded queue. A round takes all that are waiting and writes them as concurrent
 //! transactions with distinct keys. The next round starts only after all have committed, so the last row of a key wins
 //! and everything before the current round is known to be written.
+//!
+//! A transaction first reads its keys, and leaves out those that hold a lock. A lock that is acquired after that read
+//! makes the commit conflict.
 
 use std::cell::{Cell, RefCell};
 use std::ops::ControlFlow;
@@ -10,8 +13,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_backup::WriteWindow;
-use drover_client::{Client, Error, Reason};
+use bytes::Bytes;
+use drover_backup::{WriteWindow, is_lock};
+use drover_client::{Client, Error, Reason, Timestamp, Transaction, TransactionOptions};
 use drover_records::Row;
 use futures::{StreamExt, stream};
 use tokio::sync::{Semaphore, mpsc};
@@ -43,7 +47,14 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
         }
     });
     let window = RefCell::new(WriteWindow::new(parallel));
-    let writer = Writer { client, parallel, window, progress: RefCell::default(), stopping: Cell::new(false) };
+    let writer = Writer {
+        client,
+        parallel,
+        window,
+        progress: RefCell::default(),
+        stopping: Cell::new(false),
+        may_read: Cell::new(true),
+    };
     let mut rounds = pin!(writer.rounds(queue, &space));
     in_flight.set();
     if signals.run_cancellable(&mut rounds).await.is_none() {
@@ -60,16 +71,26 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
     if progress.expired > 0 {
         notice(&format!("warning: {} row(s) had already expired, so they deleted their keys", progress.expired));
     }
-    let (report, written) = (progress.report(), progress.written);
+    if let Some(line) = progress.first_locked_line {
+        let locked = progress.locked;
+        notice(&format!("warning: line {line}: the key holds a lock; {locked} such row(s) were skipped"));
+    }
+    if !writer.may_read.get() && progress.written > 0 {
+        notice("warning: the user may not read all of the keys, so the load could not check that none holds a lock");
+    }
+    let report = progress.report();
+    let Progress { written, locked, .. } = progress;
     if writer.stopping.get() {
         return Err(progress.into_error(client).context(report));
     }
     let report = format!("{written} rows were written before the load stopped; correct the input and run it again");
-    let counts = reader.await?.map_err(|error| error.context(report))?;
-    let Counts { rows, malformed } = counts;
+    let mut counts = reader.await?.map_err(|error| error.context(report))?;
+    counts.locks += locked;
     anyhow::ensure!(
-        rows == written + malformed,
-        "{rows} rows were read, but {written} written and {malformed} malformed"
+        written == counts.written(),
+        "{} rows were read, but {written} written, {}",
+        counts.rows,
+        counts.skipped()
     );
     Ok(counts)
 }
@@ -92,6 +113,9 @@ struct Progress {
     written: u64,
     /// The written rows whose expiry had passed.
     expired: u64,
+    /// Skipped, because their keys hold locks.
+    locked: u64,
+    first_locked_line: Option<u64>,
     /// Sent, with no definite response so far.
     unknown: u64,
     /// The first line of the round, until the round is complete.
@@ -101,6 +125,20 @@ struct Progress {
 }
 
 impl Progress {
+    /// Counts a row that was committed at `commit_ts`, or else skipped for a lock.
+    fn add(&mut self, put: &Put, commit_ts: Option<Timestamp>) {
+        match commit_ts {
+            Some(commit_ts) => {
+                self.expired += u64::from(put.expire_at.is_some_and(|at| at <= commit_ts));
+                self.written += put.rows;
+            }
+            None => {
+                self.first_locked_line = Some(self.first_locked_line.map_or(put.line, |line| line.min(put.line)));
+                self.locked += put.rows;
+            }
+        }
+    }
+
     fn report(&self) -> String {
         let mut details = Vec::new();
         if let Some(line) = self.round_line.filter(|&line| line > 1 && self.written > 0) {
@@ -136,6 +174,8 @@ struct Writer<'a> {
     progress: RefCell<Progress>,
     /// Set by a failure or a signal. No further request is sent.
     stopping: Cell<bool>,
+    /// False once a read has been denied. The node logs each denial, so no further read is sent.
+    may_read: Cell<bool>,
 }
 
 impl Writer<'_> {
@@ -165,8 +205,8 @@ impl Writer<'_> {
         stream::iter(batches).map(|batch| self.send(batch)).buffer_unordered(in_flight).concat().await
     }
 
-    /// Writes a batch. Returns its rows if the cluster refuses them together: a single put has no conflicts and no
-    /// transaction limits, and its error identifies the line.
+    /// Writes a batch. Returns its rows if the cluster refuses them together: a single row is retried after a conflict,
+    /// is within the transaction limits, and its error identifies the line.
     async fn send(&self, batch: Vec<Put>) -> Vec<Put> {
         if self.stopping.get() {
             return Vec::new();
@@ -174,29 +214,14 @@ impl Writer<'_> {
         let rows: u64 = batch.iter().map(|put| put.rows).sum();
         self.progress.borrow_mut().unknown += rows;
         let began = Instant::now();
-        let result = if let [put @ Put { expire_at: None, .. }] = &batch[..] {
-            self.client.put(put.key.clone(), put.value.clone()).await
-        } else {
-            let transaction = self.client.begin();
-            for Put { key, value, expire_at, .. } in &batch {
-                match *expire_at {
-                    Some(at) => transaction.put_until(key.clone(), value.clone(), at),
-                    None => transaction.put(key.clone(), value.clone()),
-                }
-            }
-            transaction.commit().await
-        };
+        let result = self.commit(&batch).await;
         self.window.borrow_mut().observe(began.elapsed());
         let mut progress = self.progress.borrow_mut();
         if !result.as_ref().is_err_and(Error::is_unknown) {
             progress.unknown -= rows;
         }
         match result {
-            Ok(commit_ts) => {
-                let expiries = batch.iter().filter_map(|put| put.expire_at);
-                progress.expired += expiries.filter(|&at| at <= commit_ts).count() as u64;
-                progress.written += rows;
-            }
+            Ok(commits) => batch.iter().zip(commits).for_each(|(put, commit_ts)| progress.add(put, commit_ts)),
             Err(error) if batch.len() > 1 && may_succeed_singly(&error) => return batch,
             Err(error) => {
                 progress.failures.extend(batch.iter().map(|put| put.line).min().map(|line| (line, error)));
@@ -204,6 +229,40 @@ impl Writer<'_> {
             }
         }
         Vec::new()
+    }
+
+    /// Returns the commit timestamp of each row, or `None` if its key holds a lock.
+    async fn commit(&self, batch: &[Put]) -> Result<Vec<Option<Timestamp>>, Error> {
+        let mut options = TransactionOptions::default();
+        if batch.len() > 1 {
+            // Further runs would reserve all the keys, and hold up their writers, for the sake of one that is busy.
+            options.max_runs = 1;
+        }
+        let work = |transaction: Transaction| async move {
+            let locked = self.find_locks(&transaction, batch).await?;
+            for (put, _) in batch.iter().zip(&locked).filter(|(_, is_locked)| !**is_locked) {
+                match put.expire_at {
+                    Some(at) => transaction.put_until(put.key.clone(), put.value.clone(), at),
+                    None => transaction.put(put.key.clone(), put.value.clone()),
+                }
+            }
+            Ok::<_, Error>((transaction, locked))
+        };
+        let (transaction, locked) = self.client.transaction_with(options, work).await?;
+        Ok(locked.into_iter().map(|is_locked| transaction.commit_ts().filter(|_| !is_locked)).collect())
+    }
+
+    /// Whether the key of each row holds a lock. A user may have the right to write keys without that to read them.
+    async fn find_locks(&self, transaction: &Transaction, batch: &[Put]) -> Result<Vec<bool>, Error> {
+        if self.may_read.get() {
+            let holds_lock = |value: Option<Bytes>| value.is_some_and(|value| is_lock(&value));
+            match transaction.batch_get(batch.iter().map(|put| put.key.clone())).await {
+                Ok(values) => return Ok(values.into_iter().map(holds_lock).collect()),
+                Err(error) if error.is_permission_denied() => self.may_read.set(false),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(vec![false; batch.len()])
     }
 }
 

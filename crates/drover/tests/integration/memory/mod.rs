@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use drover_types::{Error, Expectation, Limits, Reason, ScanLimits, Update, WriteKind};
+use drover_types::{Error, Expectation, Limits, Reason, ScanLimits, TxnUpdate, Update, WriteKind};
 use drover_wire::proto::v1::kv_server::{Kv, KvServer};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::*;
@@ -108,6 +108,7 @@ impl Memory {
             let position = match &received {
                 WireRequest::Write { kind, .. } => Some(kind.record_key()),
                 WireRequest::DeleteRange { cursor, .. } => cursor.as_ref(),
+                WireRequest::Commit(commit) => commit.mutations.first().map(|primary| &primary.key),
                 _ => None,
             };
             if position.zip(self.losing).is_some_and(|(position, losing)| position == losing) {
@@ -135,7 +136,8 @@ impl Rows {
                     .collect::<Vec<_>>();
                 let found = versions.iter().filter_map(|maybe| maybe.version.as_ref());
                 Limits::default().check_response(found.map(|version| version.value.len()).sum())?;
-                Answer::BatchGet(BatchGetResponse { versions, read_ts: self.clock })
+                // Zero is not a snapshot that a transaction can commit from.
+                Answer::BatchGet(BatchGetResponse { versions, read_ts: self.clock.max(1) })
             }
             WireRequest::Write { kind, .. } => self.write(kind),
             WireRequest::Scan(scan) => Answer::Scan(self.scan(&scan)),
@@ -150,10 +152,16 @@ impl Rows {
                 let verdict = settle_response::Verdict::Never.into();
                 Answer::Settle(SettleResponse { verdict, succeeded: false, commit_ts: 0 })
             }
-            WireRequest::LatestCommitTs { .. }
-            | WireRequest::Commit(_)
-            | WireRequest::Changes { .. }
-            | WireRequest::InKeyspace { .. } => {
+            WireRequest::Commit(commit) => {
+                for mutation in commit.mutations {
+                    let TxnUpdate::Put { value, .. } = mutation.update else {
+                        unreachable!("these tests commit only puts")
+                    };
+                    self.put(mutation.key, value);
+                }
+                Answer::Commit(TxnCommitResponse { commit_ts: self.clock })
+            }
+            WireRequest::LatestCommitTs { .. } | WireRequest::Changes { .. } | WireRequest::InKeyspace { .. } => {
                 return Err(Error::definite(Reason::FailedPrecondition, "not served"));
             }
         })

@@ -8,9 +8,12 @@ use drover_guards::{self as guards, Guard};
 
 use crate::{Existing, Row};
 
-/// How the value of a lock starts. Deleting or reviving one could give it two holders.
-const LOCK_PREFIX: &[u8] = b"drover-lock/1 ";
 const EXAMPLES: usize = 3;
+
+/// Whether the value is that of a lock. Deleting, replacing or reviving one could give it two holders.
+pub fn is_lock(value: &[u8]) -> bool {
+    value.starts_with(b"drover-lock/1 ")
+}
 
 /// What happens to one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,7 +119,7 @@ impl Rules {
     pub fn compare(&self, wanted: &Row, found: &Row) -> Outcome {
         match [self.state(wanted), self.state(found)] {
             [wanted, found] if wanted == found => Outcome::Unchanged,
-            both if both.iter().flatten().any(|(value, _)| value.starts_with(LOCK_PREFIX)) => Outcome::Lock,
+            both if both.iter().flatten().any(|(value, _)| is_lock(value)) => Outcome::Lock,
             [_, None] => Outcome::Created,
             _ if self.existing == Existing::Keep => Outcome::Kept,
             [None, Some(_)] => Outcome::Deleted,
