@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use drover_client::{Client, Error, Interval, Reason, Scan, ScanQuery, Timestamp};
+use drover_client::{Client, Entry, Error, Interval, Reason, Scan, ScanQuery, Timestamp};
 use drover_datadir::durable;
 use drover_records::spreadsheet::is_formula;
 use indicatif::ProgressBar;
@@ -33,6 +33,9 @@ pub struct Args {
     /// Put an apostrophe before cells that a spreadsheet would run as formulas; CSV by default
     #[arg(long)]
     spreadsheet: bool,
+    /// Write CSV cells unchanged, even those that a spreadsheet would run as formulas
+    #[arg(long, conflicts_with = "spreadsheet")]
+    raw: bool,
     /// Write rows without their expiry times, which TSV and CSV cannot hold; they then load as permanent
     #[arg(long)]
     drop_expiry: bool,
@@ -44,9 +47,24 @@ impl Args {
             (Some(format), _) => Ok(format),
             (None, _) if json => Ok(Format::Jsonl),
             (None, Some(path)) => Format::of(path),
-            (None, None) if self.spreadsheet => Ok(Format::Csv),
+            (None, None) if self.spreadsheet || self.raw => Ok(Format::Csv),
             (None, None) => Ok(Format::Tsv),
         }
+    }
+
+    /// Why the format cannot hold a row, and what to do.
+    fn obstacle(&self, format: Format, hex: bool, row: &Entry) -> Option<(&'static str, &'static str)> {
+        if format != Format::Jsonl && row.version.expire_at.is_some() {
+            return Some((
+                "has an expiry time, which TSV and CSV cannot hold",
+                "Pass --format jsonl to keep expiry times, or --drop-expiry if such keys may load as permanent",
+            ));
+        }
+        let is_plain_csv = format == Format::Csv && !self.spreadsheet && !self.raw && !hex;
+        (is_plain_csv && (is_formula(&row.key) || is_formula(&row.version.value))).then_some((
+            "has a cell that a spreadsheet would run as a formula",
+            "Pass --spreadsheet to put an apostrophe before such cells, or --raw to keep them as they are",
+        ))
     }
 }
 
@@ -93,6 +111,9 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let format = args.format(global.json)?;
     if args.spreadsheet && (format == Format::Jsonl || global.hex) {
         return Err(UsageError("--spreadsheet applies only to CSV and TSV, without --hex".to_owned()).into());
+    }
+    if args.raw && (format != Format::Csv || global.hex) {
+        return Err(UsageError("--raw applies only to CSV, without --hex".to_owned()).into());
     }
     let query = ScanQuery { at: args.at, ..ScanQuery::new(args.range.interval(global.notation())?) };
     let (client, actor) = (global.connect().await?, global.actor());
@@ -146,28 +167,19 @@ async fn export(
     let mut file = file.map(Output::file);
     let mut writer = Writer::new(format, global.notation(), file.as_mut().unwrap_or(output));
     writer.spreadsheet = args.spreadsheet;
-    let (is_plain_csv, mut formulas) = (format == Format::Csv && !args.spreadsheet && !global.hex, 0);
     let spinner = ProgressBar::new_spinner();
     let (mut rows, mut read_ts) = (0, args.at);
     while let Some(mut page) = scan.next_page().await.map_err(|error| explain(error, rows))? {
         if args.drop_expiry {
             page.entries.iter_mut().for_each(|row| row.version.expire_at = None);
         }
-        if format != Format::Jsonl
-            && let Some(row) = page.entries.iter().find(|row| row.version.expire_at.is_some())
-        {
+        let refusal = page.entries.iter().find_map(|row| Some((row, args.obstacle(format, global.hex, row)?)));
+        if let Some((row, (why, advice))) = refusal {
             target.into_iter().for_each(Target::discard);
-            anyhow::bail!(
-                "the key {} has an expiry time, which TSV and CSV cannot hold; the dump stopped after {rows} rows. Pass \
-                 --format jsonl to keep expiry times, or --drop-expiry if such keys may load as permanent",
-                global.notation().format(&row.key)
-            );
+            let key = global.notation().format(&row.key);
+            anyhow::bail!("the key {key} {why}; the dump stopped after {rows} rows. {advice}");
         }
         page.entries.iter().try_for_each(|row| writer.row(row))?;
-        if is_plain_csv {
-            formulas +=
-                page.entries.iter().filter(|row| is_formula(&row.key) || is_formula(&row.version.value)).count();
-        }
         rows += page.count;
         read_ts = Some(page.read_ts);
         spinner.set_message(format!("{rows} rows"));
@@ -177,12 +189,6 @@ async fn export(
     drop(file);
     target.map_or(Ok(()), Target::finish)?;
     spinner.finish_and_clear();
-    if formulas > 0 {
-        notice(&format!(
-            "warning: {formulas} row(s) have a cell that a spreadsheet would run as a formula; dump with --spreadsheet \
-             before opening the file in one"
-        ));
-    }
     let as_of = read_ts.map_or_else(String::new, |ts| format!(" as of {ts}"));
     notice(&format!("{rows} rows{as_of}"));
     Ok(Exit::Done)

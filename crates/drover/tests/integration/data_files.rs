@@ -46,15 +46,37 @@ fn a_lost_write_is_reported_as_unknown_and_later_rows_are_not_sent() {
 }
 
 #[test]
-fn a_csv_dump_warns_of_formulas_unless_they_are_neutralized() {
+fn a_csv_dump_refuses_formulas_unless_they_are_guarded_or_kept_raw() {
     let server = Memory::start();
     assert_eq!(sh(server, r"printf 'a,=1+1\nb,-5\n' | drover load - --format csv").0, 0);
-    let (_, out, err) = sh(server, "drover dump --format csv");
-    assert!(out == "\"a\",\"=1+1\"\n\"b\",\"-5\"\n" && err.contains("warning: 1 row(s)"), "{out}{err}");
+    let (code, out, err) = sh(server, "drover dump -o a.csv; code=$?; ls; exit $code");
+    assert_eq!((code, &*out), (5, ""), "{err}");
+    assert!(["the key a has", "--spreadsheet", "--raw"].iter().all(|part| err.contains(part)), "{err}");
+    assert_eq!(sh(server, "drover dump --format csv --raw").1, "\"a\",\"=1+1\"\n\"b\",\"-5\"\n");
+    assert_eq!(sh(server, "drover dump --format csv --prefix b").1, "\"b\",\"-5\"\n");
+    assert_eq!(sh(server, "drover dump").1, "a\t\\x3d1+1\nb\t-5\n");
     let (_, out, err) = sh(server, "drover dump --spreadsheet");
-    assert!(out == "\"a\",\"'=1+1\"\n\"b\",\"'-5\"\n" && !err.contains("formula"), "{out}{err}");
+    assert!(out == "\"a\",\"'=1+1\"\n\"b\",\"-5\"\n" && !err.contains("formula"), "{out}{err}");
     assert_eq!(sh(server, "drover dump --spreadsheet | drover load - --spreadsheet --verify").0, 0);
+    assert!(sh(server, "drover dump --spreadsheet | drover load - --format csv --dry-run").1.contains("a\t'=1+1"));
     assert_eq!(sh(server, "drover dump --spreadsheet --format jsonl").0, 2);
+    assert_eq!(sh(server, "drover dump --raw --format tsv").0, 2);
+}
+
+#[test]
+fn the_flags_that_a_refusal_names_load_the_file() {
+    for (name, text, flag, rows) in [
+        ("a.csv", r"apple,19,90\n", "--value-column 2", "apple\t19\n"),
+        ("a.tsv", r"# Stock\n#sku\tcount\na\t1\n", "--comments", "a\t1\n"),
+        ("a.tsv", r"# a\t1\n", "--no-comments", "# a\t1\n"),
+        ("a.jsonl", r#"{"key":"a","value":1,"ttl":60}"#, "--drop-expiry", "a\t1\n"),
+    ] {
+        let server = Memory::start();
+        let load = format!("printf '{text}' >{name}; drover load {name}");
+        let (code, _, err) = sh(server, &load);
+        assert!(code == 5 && err.contains("nothing was written") && err.contains(flag), "{err}");
+        assert_eq!(sh(server, &format!("{load} {flag} >&2 && drover scan")).1, rows);
+    }
 }
 
 #[test]

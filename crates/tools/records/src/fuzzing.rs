@@ -11,7 +11,10 @@ pub fn data_file(bytes: &[u8]) -> bool {
     let format = [Format::Tsv, Format::Csv, Format::Json, Format::Json][usize::from(flags & 3)];
     let entries = flags & 3 == 3;
     let max_row_bytes = if small { 16 } else { 1 << 20 };
-    let layout = Layout { header, raw, hex, spreadsheet, etcd, entries, max_row_bytes, ..Layout::new(format) };
+    // Tables have no use for the flag of etcd.
+    let comments = etcd.then_some(true);
+    let layout =
+        Layout { header, comments, raw, hex, spreadsheet, etcd, entries, max_row_bytes, ..Layout::new(format) };
     let items = Reader::new(Cursor::new(text.to_vec()), &layout).map_or_else(|error| vec![Err(error)], Vec::from_iter);
     let (mut valid, mut line) = (true, 1);
     for item in items {
@@ -32,7 +35,7 @@ pub fn data_file(bytes: &[u8]) -> bool {
 
 /// Seeds for [`data_file`].
 pub fn data_files() -> Vec<Vec<u8>> {
-    let seeds: [&[u8]; 12] = [
+    let seeds: [&[u8]; 14] = [
         b"\x00a\\x00\t1\r\nb\t2",
         b"\x00\xff\xfea\0\t\0b\0",
         b"\x05sep=;\nT\nValue;Key\n\"1\n\"\"\";a\n",
@@ -44,6 +47,8 @@ pub fn data_files() -> Vec<Vec<u8>> {
         b"\x02{\"id\":\"\\u0041\",\n\"name\":1.0}",
         b"\x82{\"a\":1,\"b\":2,\"c\":3,\"d\":null}",
         b"\x03{\"key\":[1]}{\"b\":{}}",
+        b"\x05# a, b\n#\nkey|value|ttl\na|\"1\n2\"|0\n",
+        b"\x41# a,\"b\nc,1\n#d,2",
         b"\x01Ort,Zahl\na,1\nb,2\n",
     ];
     seeds.map(<[u8]>::to_vec).into()

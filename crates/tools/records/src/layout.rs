@@ -47,6 +47,8 @@ pub struct Layout {
     pub header: bool,
     /// Lines to ignore at the start. If set, the header is the next row.
     pub skip_lines: Option<u64>,
+    /// Whether the lines of a table that start with `#` are comments. If unset, a doubtful one is refused.
+    pub comments: Option<bool>,
     /// The byte between columns.
     pub delimiter: Option<u8>,
     /// The encoding, unless the file has a byte-order mark.
@@ -76,6 +78,7 @@ impl Layout {
             value: None,
             header: false,
             skip_lines: None,
+            comments: None,
             delimiter: None,
             encoding: None,
             raw: false,

@@ -13,13 +13,15 @@
 //!
 //! # Invariants
 //!
-//! - Every dump reads back unchanged, whatever its keys and values. No detection rule may match one.
+//! - Every dump reads back unchanged, whatever its keys and values. No detection rule may match one, so a TSV dump
+//!   escapes a key that [resembles a comment](resembles_comment).
 //! - A row that says that it expires never becomes permanent, except with [`Layout::drop_expiry`].
 //! - Memory is a small multiple of [`Layout::max_row_bytes`], whatever the input.
 //! - The reader waits for later lines only if the first leaves the layout open, so a slow pipe loads as it arrives.
 //! - Messages never contain control characters from the file.
 
 mod encoding;
+mod expiry;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod input;
@@ -38,6 +40,7 @@ use input::Input;
 use item::Items;
 pub use item::{Error, Item, Problem, Row};
 pub use layout::{Column, Format, Layout};
+pub use table::resembles_comment;
 
 /// The rows of a file and their problems, in order. Ends after the first error.
 pub struct Reader {

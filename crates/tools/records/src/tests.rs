@@ -131,7 +131,111 @@ fn the_delimiter_is_declared_detected_or_refused() {
     check("a;1,5\n", &csv(), "stop line 1*--delimiter");
     check("Doe, Jo;1\n", &csv(), "stop line 1*--delimiter");
     check("a;1,5\n", &Layout { delimiter: Some(b';'), ..csv() }, "1 a=1,5");
-    check("a|1\n", &csv(), "skip line 1*--delimiter '|'");
+    check("a:1\n", &csv(), "skip line 1*--delimiter ':'");
+}
+
+#[test]
+fn a_file_separated_by_bars_gives_its_rows_or_names_the_delimiter() {
+    for text in ["a|\"x\ny\"\nb|2\n", "\"a\"|\"x\ny\"\n\"b\"|\"2\"\n"] {
+        check(text, &csv(), r"1 a=x\x0ay | 3 b=2");
+        check(format!("value|key\n{text}"), &headed(), r"2 x\x0ay=a | 4 2=b");
+    }
+    check("a|\"x, y\nz, w\"\n", &csv(), r"1 a=x, y\x0az, w");
+    check("a|Doe, Jo\nb|2\n", &csv(), "1 a=Doe, Jo | 2 b=2");
+    check("apple|19,90\npear|5,00\n", &csv(), "stop line 1*--delimiter");
+    check("user|1,ada\nuser|2,bob\n", &csv(), "warn line 1*--delimiter '|' | 1 user|1=ada | 2 user|2=bob");
+    check("a;x|y\n", &csv(), "1 a=x|y");
+    check("a,x|y\nb|c\n", &csv(), "1 a=x|y | skip line 2*--delimiter '|'");
+    let commas = Layout { delimiter: Some(b','), ..csv() };
+    check("\"a\"|\"x\"\n", &commas, "skip line 1*--delimiter '|'");
+    check("\"x\ny\"|1\n", &commas, "stop line 1*--delimiter '|'");
+    check("id|name\n", &Layout { header: true, key: "id".parse().ok(), ..tsv() }, "stop no column*--delimiter '|'");
+}
+
+#[test]
+fn a_comma_that_may_be_in_every_value_is_refused_unless_the_column_is_named() {
+    let prices = "apple,19,90\npear,5,00\n";
+    check(prices, &csv(), "stop line 1*--value-column 2");
+    check("7,Doe, Jo\n8,Roe, Al\n", &csv(), "stop line 1*--value-column 2");
+    check("Doe, Jo,7\nRoe, Al,8\n", &csv(), "stop line 1*--value-column 2");
+    check("apple,$1,000,red\n", &csv(), "stop line 1*--value-column 2");
+    check(prices, &Layout { value: "2".parse().ok(), ..csv() }, "1 apple=19 | 2 pear=5");
+    check(prices, &Layout { key: "3".parse().ok(), ..csv() }, "1 90=19 | 2 00=5");
+    check(format!("key,value,stock\n{prices}"), &headed(), "warn line 2*ignored | 2 apple=19 | 3 pear=5");
+    check("apple,\"19,90\"\n", &csv(), "1 apple=19,90");
+    check("apple;19;90\n", &csv(), "warn line 1*ignored | 1 apple=19");
+    check("user1,250,note\n", &csv(), "warn line 1*ignored | 1 user1=250");
+    for first in ["pear,5", "pear,5,"] {
+        let text = format!("{first}\napple,19,90\n");
+        check(&text, &csv(), "1 pear=5 | skip line 2*3 columns, but line 1 has 2");
+        check(&text, &headed(), "skip line 2*--value-column 2");
+    }
+}
+
+#[test]
+fn a_comment_never_becomes_a_key() {
+    for (layout, delimiter) in [(tsv(), "\t"), (csv(), ","), (csv(), ";")] {
+        let skipping = Layout { comments: Some(true), ..layout.clone() };
+        for (text, refusal) in [
+            ("# Countries\n#code\tname\nAD\t1\n", "skip line 1*--comments | stop line 2*--comments"),
+            ("# code\tname\n\nAD\t1\n", "stop line 1*--comments"),
+            ("#\tCountries\n\nAD\t1\n", "stop line 1*--comments"),
+            ("\n\nAD\t1\n# AE\t2\n", "3 AD=1 | stop line 4*--comments"),
+            ("#v2\tstock\n#\nAD\t1\n", "warn line 1*--comments | 1 #v2=stock | stop line 1*--comments"),
+        ] {
+            let text = text.replace('\t', delimiter);
+            check(&text, &layout, refusal);
+            check(&text, &skipping, "3 AD=1");
+        }
+    }
+    check("# a\tb,\"c\nAD;1\n", &Layout { comments: Some(true), ..csv() }, "2 AD=1");
+    check("a,\"1\n# 2\"\n", &Layout { comments: Some(true), ..csv() }, r"1 a=1\x0a# 2");
+}
+
+#[test]
+fn a_key_may_start_with_a_hash() {
+    check("#f00\tred\n#\thash\n", &tsv(), "warn line 1*--comments | 1 #f00=red | 2 #=hash");
+    check("\"# a\",1\n", &csv(), "1 # a=1");
+    check("# a\t1\n#\n", &Layout { comments: Some(false), ..tsv() }, "1 # a=1 | skip line 2*1 column");
+}
+
+#[test]
+fn a_comment_never_becomes_the_header() {
+    let layout = Layout { header: true, ..tsv() };
+    check("# Stock\n# by\tme\nkey\tvalue\na\t1\n", &layout, "warn line 1*comments | 4 a=1");
+    check("# by\tme\nkey,value\na,1\n", &headed(), "warn line 1*comments | 3 a=1");
+    check("# Stock\nsku\tname\na\t1\n#b\t2\n", &layout, "warn line 1*comments | 3 a=1 | stop line 4*--comments");
+    check("#\tname\n1\ta\n", &layout, "2 1=a");
+    check("# Stock\n".repeat(40) + "sku\tname\n", &layout, "stop line 1*--comments");
+    let doubtful = "# Stock\n#by\tme\nsku\tname\na\t1\n";
+    check(doubtful, &layout, "stop line 2*--comments to skip the lines that start with #, or --skip-lines 1");
+    check(doubtful, &Layout { comments: Some(true), ..layout.clone() }, "4 a=1");
+    check(doubtful, &Layout { skip_lines: Some(1), ..layout }, "3 sku=name | 4 a=1");
+}
+
+#[test]
+fn another_programs_expiry_is_refused_unless_it_is_dropped() {
+    let row = |members: &str| format!(r#"{{"key":"a","value":"b",{members}}}"#);
+    for name in ["expires_at", "ttl", "TTL", "expiresAt", "ttl_seconds", "pttl", "Expiration"] {
+        let line = row(&format!(r#""{name}":60"#));
+        let table = format!("key,value,{name}\na,b,60\n");
+        for part in [name, "expire_at", "--drop-expiry"] {
+            check(&line, &json(), &format!("stop line 1*{part}"));
+            check(format!("[{line}]"), &json(), &format!("stop line 1*{part}"));
+            check(&table, &headed(), &format!("stop line 2*{part}"));
+        }
+        check(&line, &Layout { drop_expiry: true, ..json() }, "1 a=b");
+        check(&line, &Layout { value: name.parse().ok(), ..json() }, "1 a=60");
+        check(&table, &Layout { drop_expiry: true, ..headed() }, "warn line 2*ignored | 2 a=b");
+        check(&table, &Layout { value: name.parse().ok(), ..headed() }, "2 a=60");
+    }
+    for permanent in [r#""ttl":null"#, r#""ttl":-1"#, r#""expires_at":"""#, r#""expired":false"#, r#""bottles":6"#] {
+        check(row(permanent), &json(), "1 a=b");
+    }
+    check("key,value,expire_at\na,b,\nc,d,2027-01-05\n", &headed(), "2 a=b | stop line 3*--drop-expiry");
+    check(row(r#""ttl":60,"expire_at":null"#), &json(), "stop line 1*--drop-expiry");
+    check(row(r#""ttl":60,"expire_at":"1795178560529.7""#), &json(), "1 a=b until 1795178560529.7");
+    check(r#"{"ttl":60,"port":80}"#, &json(), "1 ttl=60 | 1 port=80");
 }
 
 #[test]
@@ -141,7 +245,7 @@ fn a_stray_delimiter_never_truncates_a_value_silently() {
     check("a,1\nb,2,note\n", &csv(), "1 a=1 | warn line 2*width | 2 b=2");
     check("a,1,note\nb,2\n", &csv(), "warn line 1*ignored | 1 a=1 | warn line 2*width | 2 b=2");
     check("a,1\nb,Doe, Jo\nc,1,000\n", &csv(), "1 a=1 | skip line 2*3 columns | skip line 3*3 columns");
-    check("a,x, y\nb,2\n", &csv(), "warn line 1*ignored | 1 a=x | stop line 1*--value-column 2");
+    check("1,000,y\nb,2\n", &csv(), "warn line 1*ignored | 1 1=000 | stop line 1*--value-column 2");
     check("a,1\nb,x,y\n", &Layout { value: "2".parse().ok(), ..csv() }, "1 a=1 | 2 b=x");
 }
 
@@ -243,7 +347,6 @@ fn doubtful_delimiters_and_quotes_are_reported() {
         ("a;b,1\nc;d\ne;f,3\n", "warn line 1*commas | 1 a;b=1 | skip line 2* | 3 e;f=3"),
         ("a;1,5\nb;2,5\nc;3\n", "warn line 1*--delimiter | 1 a=1,5 | 2 b=2,5 | 3 c=3"),
         ("1,5;100\n", "warn line 1*commas | 1 1=5;100"),
-        ("a|1,5\n", "warn line 1*--delimiter '|' | 1 a|1=5"),
         ("sep=;;\r\na;1\r\n", "2 a=1"),
         ("sep=,,\na,1\n", "2 a=1"),
         ("\"sep=;\",\"\"\n", "1 sep=;="),
@@ -282,7 +385,7 @@ fn exported_text_is_not_silently_read_as_a_dump() {
 fn a_doubtful_header_is_reported() {
     for (text, expected) in [
         ("Prices, March\nsku,name\na,x\n", "warn line 1*title | 2 sku=name | 3 a=x"),
-        ("# tool,v2\nsku,name\n", "warn line 1*title | 2 sku=name"),
+        ("#tool,v2\nsku,name\n", "warn line 1*title | 2 sku=name"),
         ("Prices,March\nsku,price\na,1\n", "warn line 1*title | 2 sku=price | 3 a=1"),
         ("Preise 1,5 kg\nkey;value\na;1,5\n", "stop line 1*--delimiter"),
         ("Report,,\nDate:,today,\n,,\nsku,price,qty\na,1,\n", "warn line 4*skipped | 5 a=1"),
@@ -332,7 +435,7 @@ fn consuls_values_are_all_decoded_or_all_kept() {
         (r#"[{"flags":7,"key":"k","value":"YQ==","namespace":"n"}]"#, "warn line 1*flags | 1 k=a"),
         (r#"[{"LockIndex":0,"Key":"k","Flags":0,"Value":null,"CreateIndex":1,"ModifyIndex":1}]"#, "1 k="),
         (r#"[{"key":"k","flags":0,"value":null}]"#, "1 k=null"),
-        (r#"[{"key":"k","flags":0,"value":"YQ==","ttl":1}]"#, "warn line 1*kept as base64 | 1 k=YQ=="),
+        (r#"[{"key":"k","flags":0,"value":"YQ==","size":1}]"#, "warn line 1*kept as base64 | 1 k=YQ=="),
         (r#"[{"key":"k","flags":0.0,"value":"YQ=="}]"#, "warn line 1*kept as base64 | 1 k=YQ=="),
     ] {
         check(text, &json(), expected);
@@ -393,7 +496,7 @@ proptest::proptest! {
     #[test]
     fn nearly_valid_files_keep_the_fuzz_targets_invariants(
         flags: u8,
-        text in r#"([a-c]|[\\"{}\[\]:,;\t\n\r\x1b\x{feff}]|sep=|key,value|\{"kvs":\[|\{"key":"a","value":){0,24}"#,
+        text in r#"([a-c]|[\\"{}\[\]:,;|# \t\n\r\x1b\x{feff}]|sep=|key,value|\{"kvs":\[|\{"key":"a","value":){0,24}"#,
     ) {
         fuzzing::data_file(&[&[flags], text.as_bytes()].concat());
     }

@@ -33,6 +33,12 @@ pub struct Args {
     /// Ignore this many lines at the start of the file
     #[arg(long, value_name = "N")]
     skip_lines: Option<u64>,
+    /// Ignore the lines that start with `#`
+    #[arg(long)]
+    comments: bool,
+    /// Read the lines that start with `#` as data, even if they resemble comments
+    #[arg(long, conflicts_with = "comments")]
+    no_comments: bool,
     /// Character between columns, or `tab` [default: tab in TSV; detected in CSV]
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter)]
     delimiter: Option<u8>,
@@ -51,7 +57,7 @@ pub struct Args {
     /// Each member of a JSON object is a row [default: detected if the file is one flat object]
     #[arg(long, conflicts_with_all = ["key_field", "value_field", "etcd"])]
     entries: bool,
-    /// Make rows permanent that have an `expire_at` in JSON or a lease in etcd
+    /// Make rows permanent that have an expiry, such as `expire_at`, `ttl` or a lease in etcd
     #[arg(long)]
     drop_expiry: bool,
     /// Maximum size of one row's text [default: 64MiB]
@@ -84,6 +90,7 @@ impl Args {
         let conflicts = [
             (json && columns, "JSON lines have fields: use --key-field and --value-field"),
             (json && self.delimiter.is_some(), "--delimiter applies only to TSV and CSV"),
+            (json && (self.comments || self.no_comments), "--comments and --no-comments apply only to TSV and CSV"),
             (json && self.spreadsheet, "--spreadsheet applies only to TSV and CSV"),
             (!json && fields, "TSV and CSV have columns: use --key-column and --value-column"),
             (!json && self.etcd, "--etcd applies only to JSON"),
@@ -98,6 +105,7 @@ impl Args {
         layout.key = self.key_column.clone().or(self.key_field.clone().map(Column::Named));
         layout.value = self.value_column.clone().or(self.value_field.clone().map(Column::Named));
         (layout.header, layout.skip_lines) = (self.header, self.skip_lines);
+        layout.comments = (self.comments || self.no_comments).then_some(self.comments);
         (layout.delimiter, layout.encoding) = (self.delimiter, self.encoding);
         (layout.raw, layout.hex, layout.spreadsheet, layout.etcd) = (self.raw, hex, self.spreadsheet, self.etcd);
         (layout.entries, layout.drop_expiry) = (self.entries, self.drop_expiry);
@@ -147,6 +155,8 @@ mod tests {
             "a.jsonl --key-column 1",
             "a.jsonl --delimiter ,",
             "a.jsonl --spreadsheet",
+            "a.jsonl --comments",
+            "a.tsv --comments --no-comments",
             "a.tsv --value-field v",
             "a.csv --delimiter ab",
             "a.csv --encoding klingon",

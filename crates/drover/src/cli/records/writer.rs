@@ -2,10 +2,11 @@
 
 use csv::{QuoteStyle, WriterBuilder};
 use drover_client::Entry;
-use drover_records::spreadsheet::neutralize;
+use drover_records::resembles_comment;
+use drover_records::spreadsheet::{escape_start, neutralize};
 
 use super::Format;
-use crate::cli::kv::{row_json, row_line};
+use crate::cli::kv::row_json;
 use crate::cli::{Notation, Output};
 
 /// Writes rows in one of the formats.
@@ -42,7 +43,7 @@ impl<'a> Writer<'a> {
         let [key, value] =
             &[key, &version.value].map(|cell| if self.spreadsheet { neutralize(cell) } else { cell.clone() });
         match (&mut self.sink, self.notation) {
-            (Sink::Tsv(sink), notation) => sink.line(&row_line(notation, key, value)),
+            (Sink::Tsv(sink), notation) => sink.line(&tsv_line(notation, key, value)),
             (Sink::Csv(sink), notation @ Notation::Hex) => {
                 sink.write_record([notation.format(key), notation.format(value)]).map_err(into_io_error)
             }
@@ -60,6 +61,15 @@ impl<'a> Writer<'a> {
             Sink::Tsv(sink) | Sink::Jsonl(sink) => sink.flush(),
             Sink::Csv(mut sink) => sink.flush(),
         }
+    }
+}
+
+/// Also escapes what a spreadsheet would take for a formula or a quoted cell, and `load` for a comment.
+fn tsv_line(notation: Notation, key: &[u8], value: &[u8]) -> String {
+    let [key, value] = [key, value].map(|cell| escape_start(notation.format(cell)));
+    match resembles_comment(key.as_bytes()) {
+        true => format!("\\x23{}\t{value}", &key[1..]),
+        false => format!("{key}\t{value}"),
     }
 }
 
@@ -111,7 +121,7 @@ mod tests {
 
     /// Bytes that the reader's detection looks for.
     fn special() -> Vec<Vec<u8>> {
-        let all = b"\"|,|;|\t|\n|\r|\\| |'|=|[|{|\0a\0|\xef\xbb\xbf|\xff\xfe|sep=|\"sep=|key|value|null|C:|PK\x03\x04";
+        let all = b"\"|,|;|\t|\n|\r|\\| |'|=|-5|#|# |[|{|\0a\0|\xef\xbb\xbf|\xff\xfe|sep=|\"sep=|key|value|null|C:|PK\x03\x04";
         all.split(|&byte| byte == b'|').map(<[u8]>::to_vec).collect()
     }
 
@@ -150,6 +160,24 @@ mod tests {
             for value in special().into_iter().chain([Vec::new()]) {
                 assert_round_trip(&[(key.clone(), value)]);
             }
+        }
+    }
+
+    #[test]
+    fn tsv_escapes_the_start_of_a_formula_or_a_quoted_cell_and_keeps_numbers() {
+        for (cell, shown) in [
+            ("=6*7", r"\x3d6*7"),
+            (" @a", r" \x40a"),
+            ("-1+2", r"\x2d1+2"),
+            ("\"open", r"\x22open"),
+            ("-5", "-5"),
+            ("+1.5e3", "+1.5e3"),
+            ("-", "-"),
+            ("a=\"b\"", "a=\"b\""),
+        ] {
+            let rows = [(cell.into(), cell.into())];
+            assert_eq!(written(Format::Tsv, Notation::Escaped, false, &rows), format!("{shown}\t{shown}\n").as_bytes());
+            assert_round_trip(&rows);
         }
     }
 

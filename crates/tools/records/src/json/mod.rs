@@ -13,7 +13,7 @@ use serde::de::IgnoredAny;
 
 use crate::input::Input;
 use crate::item::{Items, Parsed, refused};
-use crate::{Error, Layout};
+use crate::{Error, Layout, expiry};
 
 /// An object with more members may be a dictionary that has the words `key` and `value`.
 const MAX_USUAL_FIELDS: usize = 100;
@@ -152,6 +152,13 @@ impl Json {
     fn row(&mut self, end: usize, items: &mut Items) -> Result<Parsed, Error> {
         let text = &self.input.text()[..end];
         let object = Object::parse(text, self.layout.names());
+        if let Ok(object) = &object
+            && let Some(name) = object.unread_expiry()
+            && !self.layout.drop_expiry
+            && object.row().is_ok()
+        {
+            return Err(refused(self.input.line(), expiry::refusal("field", name)));
+        }
         let has_flags = object.as_ref().is_ok_and(|object| object.has_flags);
         match object.and_then(|object| self.fields(&object, items)) {
             Ok((key, value, expire_at)) if !self.layout.raw && !self.layout.has_columns() => {

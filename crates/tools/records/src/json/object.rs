@@ -8,7 +8,7 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use crate::layout::same_name;
-use crate::parse_hex;
+use crate::{expiry, parse_hex};
 
 pub const NOT_UTF8: &str = "is not UTF-8; pass --encoding (such as windows-1252)";
 
@@ -33,6 +33,8 @@ pub struct Object<'a> {
     exact: [Matches<'a>; 2],
     other_case: [Matches<'a>; 2],
     expiry: Matches<'a>,
+    /// The name of the first member that sets an expiry in another program's way.
+    other_expiry: Option<String>,
     /// Whether the object has the metadata of a key in etcd.
     pub has_revision: bool,
     /// Whether the object has the keys of an etcd response.
@@ -76,6 +78,11 @@ impl<'a> Object<'a> {
                  counter); --drop-expiry ignores the field"
             )),
         }
+    }
+
+    /// The name of a member that says that the row expires, if `expire_at` does not.
+    pub fn unread_expiry(&self) -> Option<&str> {
+        self.other_expiry.as_deref().filter(|_| self.expiry() == Ok(None))
     }
 
     pub fn has_nested_key(&self) -> bool {
@@ -125,8 +132,12 @@ impl<'a> Visitor<'a> for Object<'a> {
             self.has_kvs |= name == "kvs";
             self.has_flags |= name.eq_ignore_ascii_case("flags");
             self.members += 1;
-            if same_name(&name, EXPIRY) && !self.names.iter().any(|chosen| same_name(chosen, EXPIRY)) {
-                self.expiry = Matches { last: Some(value), count: self.expiry.count + 1, is_hex: false };
+            if expiry::is_name(&name) && !self.names.iter().any(|chosen| same_name(chosen, &name)) {
+                if same_name(&name, EXPIRY) {
+                    self.expiry = Matches { last: Some(value), count: self.expiry.count + 1, is_hex: false };
+                } else if expiry::is_set(value.get().as_bytes()) {
+                    self.other_expiry.get_or_insert_with(|| name.clone());
+                }
             }
             for (at, wanted) in self.names.into_iter().enumerate() {
                 let is_hex = name.strip_suffix("_hex") == Some(wanted);

@@ -1,20 +1,30 @@
 //! Chooses the delimiter: `--delimiter`, then a `sep=` line, then the one that most of the first rows contain.
 
-use super::LOOKAHEAD_ROWS;
 use super::split::Quoting;
+use super::{LOOKAHEAD_ROWS, resembles_comment};
 use crate::input::{Input, LOOKAHEAD_BYTES};
 use crate::item::{Items, refused};
 use crate::{Error, Format, Layout};
 
-const CANDIDATES: [u8; 3] = *b",;\t";
+const CANDIDATES: [u8; 4] = *b",;\t|";
+/// The delimiters that a message suggests. Those that are not candidates are too common in data to be detected.
+const SUGGESTED: &[u8] = b",;\t|:^~";
 
 pub fn choose(input: &mut Input, layout: &Layout, items: &mut Items) -> Result<u8, Error> {
     let declared = declared(input, layout, items)?;
     match layout.delimiter.or(declared) {
         Some(delimiter) => Ok(delimiter),
         None if layout.format == Format::Tsv => Ok(b'\t'),
-        None => vote(&sample(input, layout.header)?, layout.header, input.line(), items),
+        None => vote(&without_data_bars(sample(input, layout)?), layout.header, input.line(), items),
     }
+}
+
+/// The end of a message that suggests another delimiter, if this text of one cell has one.
+pub fn hint(text: &[u8]) -> String {
+    let first_of = |bytes: &[u8]| text.iter().copied().find(|byte| bytes.contains(byte));
+    first_of(&CANDIDATES).or_else(|| first_of(SUGGESTED)).map_or_else(String::new, |other| {
+        format!("; if {0:?} separates the columns, pass --format csv --delimiter {0:?}", char::from(other))
+    })
 }
 
 /// Consumes Excel's `sep=` line, if there is one.
@@ -26,7 +36,7 @@ fn declared(input: &mut Input, layout: &Layout, items: &mut Items) -> Result<Opt
     let Some((name, &[delimiter, ref rest @ ..])) = text.split_at_checked(4) else { return Ok(None) };
     // A spreadsheet pads the line to the width of the table.
     let is_padded = layout.format == Format::Csv
-        && b",;\t|".contains(&delimiter)
+        && CANDIDATES.contains(&delimiter)
         && rest.iter().all(|byte| CANDIDATES.contains(byte));
     if !name.eq_ignore_ascii_case(b"sep=") || delimiter == b'"' || !(rest.is_empty() || is_padded) {
         return Ok(None);
@@ -51,11 +61,19 @@ struct Seen {
     comma_is_text: bool,
 }
 
-fn sample(input: &mut Input, may_have_title: bool) -> Result<Vec<Seen>, Error> {
-    let (mut rows, mut row, mut state) = (Vec::new(), Seen::default(), Quoting::CellStart);
+/// Reads the first rows. Comments say nothing about the delimiter, so it leaves them out.
+fn sample(input: &mut Input, layout: &Layout) -> Result<Vec<Seen>, Error> {
+    let mut rows = Vec::new();
+    let mut row = Seen::default();
+    let mut state = Quoting::CellStart;
+    let mut in_comment = false;
     for at in 0..LOOKAHEAD_BYTES {
         let Some(byte) = input.peek(at)? else { break };
         let is_break = matches!(byte, b'\r' | b'\n');
+        in_comment = !is_break && (in_comment || (state == Quoting::CellStart && starts_comment(input, at, layout)?));
+        if in_comment {
+            continue;
+        }
         state = state.after(byte, is_break || CANDIDATES.contains(&byte));
         if state != Quoting::CellStart || row.candidates.contains(&byte) {
             continue;
@@ -69,7 +87,8 @@ fn sample(input: &mut Input, may_have_title: bool) -> Result<Vec<Seen>, Error> {
             }
             row.candidates.push(byte);
         } else if !row.candidates.is_empty() {
-            let is_plain = rows.is_empty() && row.candidates == b"," && !(may_have_title && row.comma_is_text);
+            let may_be_title = layout.header && row.comma_is_text;
+            let is_plain = rows.is_empty() && matches!(&row.candidates[..], b"," | b",|") && !may_be_title;
             rows.push(std::mem::take(&mut row));
             if is_plain || rows.len() == LOOKAHEAD_ROWS {
                 break;
@@ -80,11 +99,36 @@ fn sample(input: &mut Input, may_have_title: bool) -> Result<Vec<Seen>, Error> {
     Ok(rows)
 }
 
+fn starts_comment(input: &mut Input, at: usize, layout: &Layout) -> Result<bool, Error> {
+    if !matches!(input.text()[..=at], [b'#'] | [.., b'\r' | b'\n', b'#']) {
+        return Ok(false);
+    }
+    match layout.comments {
+        Some(declared) => Ok(declared),
+        None => Ok(input.peek(at + 1)?.is_some_and(|next| resembles_comment(&[b'#', next]))),
+    }
+}
+
+fn count(rows: &[Seen], candidate: u8) -> usize {
+    rows.iter().filter(|row| row.candidates.contains(&candidate)).count()
+}
+
+/// Keys such as `user|7` are common, so `|` loses a tie. The exception is `apple|19,90`, whose comma may be text.
+fn without_data_bars(mut rows: Vec<Seen>) -> Vec<Seen> {
+    let bars = count(&rows, b'|');
+    let is_commonest = CANDIDATES.into_iter().all(|other| other == b'|' || count(&rows, other) < bars);
+    if !is_commonest && !rows.iter().all(|row| row.candidates == b"|," && row.comma_is_text) {
+        rows.iter_mut().for_each(|row| row.candidates.retain(|&candidate| candidate != b'|'));
+        rows.retain(|row| !row.candidates.is_empty());
+    }
+    rows
+}
+
 fn vote(rows: &[Seen], has_header: bool, line: u64, items: &mut Items) -> Result<u8, Error> {
-    let votes = |candidate: u8| rows.iter().filter(|row| row.candidates.contains(&candidate)).count();
+    let votes = |candidate: u8| count(rows, candidate);
     let most = CANDIDATES.into_iter().map(votes).max().unwrap_or(0);
     let best: Vec<u8> = CANDIDATES.into_iter().filter(|&candidate| most > 0 && votes(candidate) == most).collect();
-    let split_at_commas = "rows are split at commas, but also have semicolons or tabs; --delimiter chooses";
+    let split_at_commas = "rows are split at commas, but also have semicolons, tabs or '|'; --delimiter chooses";
     match best[..] {
         [] => Ok(b','),
         [only] if has_header && rows[0].candidates == [only] => Ok(only),

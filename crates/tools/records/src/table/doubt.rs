@@ -49,6 +49,11 @@ pub fn holds_rows(cell: &[u8], delimiter: u8) -> bool {
     lines.peek().is_some() && lines.all(|line| line.contains(&delimiter))
 }
 
+/// Whether the comma between two cells may be part of a number, as in `19,90`.
+pub fn is_split_number(left: &[u8], right: &[u8]) -> bool {
+    left.last().is_some_and(u8::is_ascii_digit) && right.first().is_some_and(u8::is_ascii_digit)
+}
+
 /// Whether a cell after the first continues the one before it, as in `Smith, Robert` or `1,000`.
 pub fn has_split_cell(cells: &[Vec<u8>]) -> bool {
     cells.windows(2).any(|pair| {

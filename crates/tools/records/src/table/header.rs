@@ -1,9 +1,10 @@
 //! Finds the header below any title, and the key and value columns in it.
 
+use super::delimiter;
 use super::split::Record;
 use crate::item::{Items, refused};
 use crate::layout::same_name;
-use crate::{Column, Error, Layout};
+use crate::{Column, Error, Layout, expiry};
 
 /// The indexes of the cells with this name. An exact match hides those that differ in case.
 fn named(record: &Record, name: &str) -> Vec<usize> {
@@ -101,6 +102,12 @@ pub fn warn_of_columns(header: &Record, [key, value]: [usize; 2], layout: &Layou
     }
 }
 
+/// The indexes and names of the other columns that hold expiry times.
+pub fn expiry_columns(header: &Record, columns: [usize; 2]) -> Vec<(usize, String)> {
+    let names = header.cells.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).enumerate();
+    names.filter(|(at, name)| !columns.contains(at) && expiry::is_name(name)).collect()
+}
+
 /// The indexes of the key and value columns.
 pub fn columns(header: Option<&Record>, layout: &Layout) -> Result<[usize; 2], Error> {
     let [key_name, value_name] = layout.names();
@@ -141,7 +148,8 @@ fn find(header: Option<&Record>, column: Option<&Column>, name: &str) -> Result<
             let shown =
                 |cell: &Vec<u8>| String::from_utf8_lossy(&cell[..cell.len().min(64)]).escape_debug().to_string();
             let names: Vec<String> = header.cells.iter().take(64).map(shown).collect();
-            Err(Error::NoColumn(format!("no column is named {name:?}; the columns are {}", names.join(", "))))
+            let hint = if let [only] = &header.cells[..] { delimiter::hint(only) } else { String::new() };
+            Err(Error::NoColumn(format!("no column is named {name:?}; the columns are {}{hint}", names.join(", "))))
         }
         _ => Err(refused(
             header.line,

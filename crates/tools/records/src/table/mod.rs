@@ -4,8 +4,10 @@
 //! time, and two of its cells become the key and the value.
 //!
 //! Blank records are skipped. A record with a defect is reported as malformed, and reading continues. Reading stops if
-//! a record suggests that the whole file has another format than the one given (`doubt`).
+//! a record suggests that the whole file has another format than the one given (`doubt`), may be a comment
+//! (`comments`), or has an expiry.
 
+mod comments;
 mod delimiter;
 mod doubt;
 mod header;
@@ -13,13 +15,15 @@ mod split;
 mod undeclared;
 
 use bytes::Bytes;
+use comments::Comments;
+pub use comments::resembles_comment;
 use drover_types::unescape;
 use split::{Record, Splitter};
 use undeclared::UndeclaredHeader;
 
 use crate::input::{Input, LOOKAHEAD_BYTES};
 use crate::item::{Items, refused};
-use crate::{Column, Error, Format, Layout, parse_hex, spreadsheet};
+use crate::{Column, Error, Format, Layout, expiry, parse_hex, spreadsheet};
 
 /// How many rows the detection of the delimiter and the header may read.
 const LOOKAHEAD_ROWS: usize = 32;
@@ -35,6 +39,9 @@ pub struct Table {
     columns: [usize; 2],
     /// The header, or else the first row. Other rows should have as many columns.
     model: Option<Record>,
+    /// The indexes and names of the columns whose expiry times would be lost.
+    expiry_columns: Vec<(usize, String)>,
+    comments: Comments,
     undeclared: UndeclaredHeader,
 }
 
@@ -43,7 +50,14 @@ impl Table {
         let delimiter = delimiter::choose(&mut input, layout, items)?;
         let is_marked = input.is_marked();
         let mut splitter = Splitter::new(input, delimiter, layout);
-        let ahead = if layout.header { header_candidates(&mut splitter, layout)? } else { Vec::new() };
+        let mut ahead = if layout.header { header_candidates(&mut splitter, layout)? } else { Vec::new() };
+        let mut comments = Comments::default();
+        if layout.skip_lines.is_none() {
+            let count = comments.above_header(&ahead, |record| header::has_names(record, layout))?;
+            if let Some(first) = ahead.drain(..count).next() {
+                items.warn(first.line, "the comments above the header are skipped; --comments also skips later ones");
+            }
+        }
         let at = header::locate(&ahead, layout, items)?;
         let mut ahead = ahead.into_iter();
         let model = ahead.nth(at);
@@ -60,8 +74,13 @@ impl Table {
         if let Some(header) = &model {
             header::warn_of_columns(header, columns, layout, items);
         }
+        let expiry_columns = match &model {
+            Some(header) if !layout.drop_expiry => header::expiry_columns(header, columns),
+            _ => Vec::new(),
+        };
         let undeclared = UndeclaredHeader::new(layout);
-        Ok(Self { splitter, layout: layout.clone(), is_marked, ahead, columns, model, undeclared })
+        let layout = layout.clone();
+        Ok(Self { splitter, layout, is_marked, ahead, columns, model, expiry_columns, comments, undeclared })
     }
 
     /// Reads one record. Returns false at the end of the file.
@@ -74,6 +93,7 @@ impl Table {
         if record.is_blank() {
             return Ok(true);
         }
+        self.comments.check(&record, self.model.is_none())?;
         if let Some(why) = doubt::refusal(&record, self.columns, &self.layout, self.is_marked) {
             return Err(refused(record.line, why));
         }
@@ -82,6 +102,7 @@ impl Table {
             return Ok(true);
         }
         self.check_first_row(&record)?;
+        self.check_expiry(&record)?;
         self.undeclared.observe(&record, self.columns, items);
         self.warn(&record, items);
         let [key, value] = self.columns.map(|at| self.decode(&record.cells[at]));
@@ -114,10 +135,11 @@ impl Table {
         }
         let count = record.cells.len();
         if let Some((at, what)) = self.columns.into_iter().zip(["key", "value"]).find(|(at, _)| *at >= count) {
-            let is_other = |byte: &&u8| b",;\t|".contains(byte) && **byte != self.splitter.delimiter;
-            let hint = record.cells[0].iter().find(is_other).map_or_else(String::new, |&other| {
-                format!("; if {0:?} separates the columns, pass --format csv --delimiter {0:?}", char::from(other))
-            });
+            if record.starts_with_hash {
+                return Some(comments::MALFORMED.to_owned());
+            }
+            let first = &record.cells[0];
+            let hint = if first.contains(&self.splitter.delimiter) { String::new() } else { delimiter::hint(first) };
             return Some(format!("has {count} column(s), the {what} is in column {}{hint}", at + 1));
         }
         if self.layout.format == Format::Tsv
@@ -128,18 +150,37 @@ impl Table {
                 "a CR separates rows here, but other lines end with LF; use one kind of line break".to_owned(),
             );
         }
-        let model = self.binding_model().filter(|model| record.width() > model.cells.len().max(self.needed()))?;
-        (self.layout.header || self.has_stray_delimiter(record)).then(|| self.too_wide(record, model))
+        // A spreadsheet pads all rows to the widest, so the model's empty cells do not excuse a stray delimiter.
+        let model = self.binding_model().filter(|model| record.width() > model.width().max(self.needed()))?;
+        let exceeds_header = self.layout.header && record.width() > model.cells.len();
+        (exceeds_header || self.has_stray_delimiter(record)).then(|| self.too_wide(record, model))
     }
 
     /// Tells a stray delimiter from an optional column, in a record that is wider than another.
     fn has_stray_delimiter(&self, wide: &Record) -> bool {
-        self.splitter.delimiter == b',' && doubt::has_split_cell(&wide.cells[..=self.needed()])
+        self.has_split_value(wide)
+            || (self.splitter.delimiter == b',' && doubt::has_split_cell(&wide.cells[..=self.needed()]))
     }
 
-    /// Without a header, only a later and narrower row reveals a stray delimiter in the first.
+    /// Whether a stray comma may have pushed the value, or a part of it, into an ignored column, as in `apple,19,90`,
+    /// `7,Doe, Jo` and `Doe, Jo,7`.
+    fn has_split_value(&self, record: &Record) -> bool {
+        let [key, value] = self.columns;
+        let Some([cell, next]) = record.cells.get(value..value + 2) else { return false };
+        let is_ignored = key != value + 1 && !next.is_empty();
+        let is_split = cell.starts_with(b" ") || next.starts_with(b" ") || doubt::is_split_number(cell, next);
+        self.splitter.delimiter == b',' && is_ignored && is_split
+    }
+
+    /// Without a header, the first row has no model. It is refused if it may have a stray delimiter, because all the
+    /// others may have one too. A weaker sign counts once a narrower row follows.
     fn check_first_row(&self, record: &Record) -> Result<(), Error> {
         match self.binding_model() {
+            None if self.layout.value.is_none() && self.has_split_value(record) => {
+                let why = "a comma either starts a further column or is part of a cell, as in 19,90; quote such cells, \
+                           or pass --value-column 2 to ignore the further columns";
+                Err(refused(record.line, why))
+            }
             Some(first)
                 if !self.layout.header && first.width() > record.cells.len() && self.has_stray_delimiter(first) =>
             {
@@ -149,13 +190,21 @@ impl Table {
         }
     }
 
+    fn check_expiry(&self, record: &Record) -> Result<(), Error> {
+        let is_set = |at: usize| record.cells.get(at).is_some_and(|cell| expiry::is_set(cell));
+        match self.expiry_columns.iter().find(|(at, _)| is_set(*at)) {
+            Some((_, name)) => Err(refused(record.line, expiry::refusal("column", name))),
+            None => Ok(()),
+        }
+    }
+
     fn too_wide(&self, wide: &Record, narrow: &Record) -> String {
         format!(
             "has {} columns, but line {} has {}; {} a cell that contains {:?}, or pass --value-column {} to ignore the \
              extra columns",
-            wide.cells.len(),
+            wide.width(),
             narrow.line,
-            narrow.cells.len(),
+            narrow.width().max(self.needed()),
             if self.layout.format == Format::Csv { "quote" } else { "escape" },
             char::from(self.splitter.delimiter),
             self.columns[1] + 1,
@@ -184,6 +233,9 @@ impl Table {
             warn("rows differ in width, so a stray delimiter may cut a value short; --value-column NUMBER allows this");
         } else if self.layout.value.is_none() && record.width() > self.needed() {
             warn("columns other than the key and the value are ignored; --value-column chooses the value");
+        }
+        if record.starts_with_hash && self.model.is_none() {
+            warn("this starts with # but is read as a row; pass --comments to skip such lines");
         }
         if self.layout.raw || record.like_dump {
             return;

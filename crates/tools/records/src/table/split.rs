@@ -4,6 +4,7 @@
 
 use csv_core::{ReadRecordResult, ReaderBuilder};
 
+use super::delimiter;
 use crate::input::Input;
 use crate::item::refused;
 use crate::{Error, Format, Layout};
@@ -18,6 +19,8 @@ pub struct Record {
     pub defect: Option<String>,
     /// Whether the record is quoted and terminated as a CSV dump is.
     pub like_dump: bool,
+    /// Whether the record starts with an unquoted `#`, and the layout does not say what that means.
+    pub starts_with_hash: bool,
 }
 
 impl Record {
@@ -62,6 +65,7 @@ pub struct Splitter {
     /// `None` for TSV.
     csv: Option<csv_core::Reader>,
     raw: bool,
+    comments: Option<bool>,
 }
 
 impl Splitter {
@@ -72,17 +76,17 @@ impl Splitter {
             csv.read_field(b"\n", &mut [0]);
             csv
         });
-        Self { input, delimiter, csv, raw: layout.raw }
+        Self { input, delimiter, csv, raw: layout.raw, comments: layout.comments }
     }
 
     pub fn read(&mut self) -> Result<Option<Record>, Error> {
-        let Some(end) = self.input.next_line()? else { return Ok(None) };
+        let Some(end) = self.next_line()? else { return Ok(None) };
         let has_quotes = self.csv.is_some() && self.input.text()[..end].contains(&b'"');
-        let (end, stray) = if has_quotes { self.quoted_end(end)? } else { (end, false) };
+        let (end, stray) = if has_quotes { self.quoted_end(end)? } else { (end, None) };
         let (text, rest) = self.input.text().split_at(end);
-        let cells = match &mut self.csv {
-            Some(_) if stray => Err(stray_quote(text)),
-            Some(csv) if has_quotes => Ok(unquote(csv, text, self.delimiter)),
+        let cells = match (&mut self.csv, stray) {
+            (_, Some(stray)) => Err(stray_quote(text) + &delimiter::hint(&[stray])),
+            (Some(csv), None) if has_quotes => Ok(unquote(csv, text, self.delimiter)),
             _ => {
                 // Text mode on Windows turns CRLF into CR CR LF.
                 let crs = text.iter().rev().take(if self.raw { 1 } else { 2 }).take_while(|&&byte| byte == b'\r');
@@ -99,23 +103,39 @@ impl Splitter {
             ));
         }
         let like_dump = has_quotes && matches!(text, [b'"', .., b'"']) && rest.starts_with(b"\n");
+        let starts_with_hash = self.comments.is_none() && text.starts_with(b"#");
         self.input.consume_line(end);
-        Ok(Some(Record { line, cells, defect, like_dump }))
+        Ok(Some(Record { line, cells, defect, like_dump, starts_with_hash }))
     }
 
-    /// Extends a record over its quoted line breaks. Returns its end, and whether text follows a closing quote.
-    fn quoted_end(&mut self, mut end: usize) -> Result<(usize, bool), Error> {
-        let (mut state, mut from, mut stray) = (Quoting::CellStart, 0, false);
+    /// Moves past any declared comments, whose quotes mean nothing, and returns the length of the next line.
+    fn next_line(&mut self) -> Result<Option<usize>, Error> {
+        loop {
+            match self.input.next_line()? {
+                Some(end) if self.comments == Some(true) && self.input.text().starts_with(b"#") => {
+                    self.input.consume_line(end);
+                }
+                end => return Ok(end),
+            }
+        }
+    }
+
+    /// Extends a record over its quoted line breaks. Returns its end, and the first byte of any text that follows a
+    /// closing quote.
+    fn quoted_end(&mut self, mut end: usize) -> Result<(usize, Option<u8>), Error> {
+        let mut state = Quoting::CellStart;
+        let mut from = 0;
+        let mut stray = None;
         loop {
             for &byte in &self.input.text()[from..end] {
                 state = state.after(byte, byte == self.delimiter);
-                stray |= state == Quoting::Stray;
+                stray = stray.or((state == Quoting::Stray).then_some(byte));
             }
             // Stray text on a later line means that another row's opening quote was taken for the closing one.
-            if (stray && from > 0) || (state == Quoting::Open && self.input.peek(end)?.is_none()) {
+            if (stray.is_some() && from > 0) || (state == Quoting::Open && self.input.peek(end)?.is_none()) {
                 let why = "a quote is not closed, so the following rows would become part of this one; close it, or \
                            pass --format tsv --raw with a --delimiter if quotes are data";
-                return Err(refused(self.input.line(), why));
+                return Err(refused(self.input.line(), format!("{why}{}", delimiter::hint(stray.as_slice()))));
             }
             if state != Quoting::Open {
                 return Ok((end, stray));
