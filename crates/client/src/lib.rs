@@ -127,7 +127,7 @@ pub use drover_wire::proto::v1::{
 /// Users and tokens, generated from `proto/drover/v1/auth.proto`.
 pub use drover_wire::proto::v1::{TokenInfo, UserInfo};
 pub use drover_wire::{Ancestor, ClusterHistory, Descent};
-pub use feed::{Feed, FeedBatch, FeedQuery};
+pub use feed::{Feed, FeedBatch, FeedQuery, FeedToken};
 pub use holds::{Hold, HoldKeeper, Holds};
 pub use init::Initialized;
 pub use jobs::{JobAction, JobFilter, JobWatch, MoveRequest, MoveWhat, has_ended};

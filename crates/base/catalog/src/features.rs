@@ -34,3 +34,5 @@ pub const BLIND_PREPARES: Version = V0_8;
 pub const FEW_GROUPS: Version = V0_8;
 /// The catalog has [feeds](crate::feed), and the groups their positions.
 pub const FEEDS: Version = V0_8;
+/// Deleting a user breaks its feeds. Release 0.8 deletes them, and would apply the same entry differently.
+pub const FEEDS_OUTLIVE_USERS: Version = Version::new(0, 9);

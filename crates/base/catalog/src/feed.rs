@@ -33,7 +33,7 @@ pub struct Feed {
     pub name: FeedName,
     /// Random, so that no position or token of an earlier feed with this name applies to it.
     pub id: u64,
-    /// The keyspace of `keys`.
+    /// The keyspace of `keys`, or [`KeyspaceId::FEEDS`] for the feed of another cluster.
     pub keyspace: KeyspaceId,
     /// The user keys that it reports.
     pub keys: Interval,
@@ -67,6 +67,21 @@ pub enum FeedCommand {
     Update(Vec<FeedUpdate>),
     /// Adds the feeds of another cluster as broken ones. On a standby, they replace all others.
     Inherit(Vec<FeedName>),
+}
+
+impl Feed {
+    /// Whether creating this feed may hide that its consumer has only changed its user, because one of `feeds` has its
+    /// name, keyspace and range. The range of another cluster's feed is unknown, so there the name suffices.
+    ///
+    /// A feed without an owner passes to the creator with its position, so then nothing is missed.
+    pub fn may_replace_one_of(&self, feeds: &[Arc<Feed>]) -> bool {
+        let has_same_keys = |other: &Feed| other.keyspace == self.keyspace && other.keys == self.keys;
+        let mut namesakes = feeds.iter().filter(|other| other.name.name == self.name.name && other.name != self.name);
+        if namesakes.clone().any(|other| other.name.owner.is_empty() && has_same_keys(other)) {
+            return false;
+        }
+        namesakes.any(|other| has_same_keys(other) || other.keyspace == KeyspaceId::FEEDS)
+    }
 }
 
 impl FeedName {

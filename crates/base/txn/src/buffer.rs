@@ -14,7 +14,7 @@ pub(crate) struct Buffer {
     /// The written keys, in order of first write. The first key is the primary.
     pub order: Vec<Bytes>,
     /// The tokens of the feeds' batches that the commit acknowledges.
-    pub feed_acks: Vec<Bytes>,
+    pub feed_acks: Vec<crate::FeedToken>,
     pub read_keys: BTreeSet<Bytes>,
     pub read_intervals: Vec<Interval>,
     /// A read error that a newer snapshot may avoid.

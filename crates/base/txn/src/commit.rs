@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_types::{Error, Mutation, ReadSet, Reason, Timestamp};
 
-use crate::{Commit, Transaction};
+use crate::{Commit, FeedToken, Transaction};
 
 /// The outcome of one run of a transaction.
 pub(crate) enum RunOutcome {
@@ -16,8 +16,8 @@ pub(crate) enum RunOutcome {
 }
 
 impl Transaction {
-    /// Commits and returns the commit timestamp. A transaction without writes returns its snapshot timestamp, or zero
-    /// if it read nothing either.
+    /// Commits and returns the commit timestamp. A transaction that neither writes nor acknowledges returns its
+    /// snapshot timestamp, or zero if it read nothing either.
     ///
     /// # Errors
     /// `TXN_CONFLICT` if data that the transaction read has changed, or any write error. If the outcome is unknown, the
@@ -31,6 +31,14 @@ impl Transaction {
     }
 
     pub(crate) async fn commit_run(&self) -> RunOutcome {
+        let outcome = self.send_commit().await;
+        for token in &self.inner.lock().feed_acks {
+            token.report_outcome(matches!(outcome, RunOutcome::Committed(_)));
+        }
+        outcome
+    }
+
+    async fn send_commit(&self) -> RunOutcome {
         let Some(primary) = self.commit_key() else { return self.read_only_outcome() };
         // Wait for concurrent commits by clones, and for the read that takes the snapshot.
         let locks = async { (self.committing.lock().await, self.read_at().await) };
@@ -65,6 +73,13 @@ impl Transaction {
                            run it again with a newer snapshot";
             return RunOutcome::Conflict(Error::definite(Reason::TxnTooOld, message));
         }
+        // Check this after the snapshot is taken. A later rewind then makes the commit conflict.
+        if !self.sent.may_be_committed()
+            && let Err(error) = feed_acks.iter().try_for_each(FeedToken::check_current)
+        {
+            return RunOutcome::Failed(error);
+        }
+        let feed_acks = feed_acks.into_iter().map(Bytes::from).collect();
         let commit = Commit { id: self.id, start_ts, mutations, reads, feed_acks, attempts: Arc::clone(&self.sent) };
         let response = self.backend.commit(commit, self.timeout()).await;
         if response.as_ref().is_err_and(|error| !error.is_unknown()) {

@@ -27,6 +27,7 @@ mod backend;
 mod buffer;
 mod commit;
 mod conflicts;
+mod feed_token;
 mod held;
 mod merge;
 mod options;
@@ -40,6 +41,7 @@ mod transaction;
 
 pub use backend::{Backend, Reply, ScanPage};
 pub use commit::is_conflict;
+pub use feed_token::{FeedToken, FeedTracker};
 pub use options::TransactionOptions;
 pub use reads::ScanOptions;
 pub use request::{Commit, CommitAttempts};

@@ -8,7 +8,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use crate::buffer::Buffer;
-use crate::{Backend, CommitAttempts, ScanOptions, Snapshot};
+use crate::{Backend, CommitAttempts, FeedToken, ScanOptions, Snapshot};
 
 /// An open transaction. Clones refer to the same transaction.
 ///
@@ -194,8 +194,18 @@ impl Transaction {
 
     /// Acknowledges the batch of a feed that came with `token`, if and only if the transaction commits. The commit fails
     /// with `FEED_TAKEN_OVER` if the feed has another consumer, and with `FEED_ACKNOWLEDGED` if it would apply a batch twice.
-    pub fn ack_feed(&self, token: Bytes) {
+    ///
+    /// If the transaction ends without a confirmed commit, the feed that returned the token delivers its events again.
+    pub fn ack_feed(&self, token: impl Into<FeedToken>) {
+        let token = token.into();
+        token.report_open(&self.inner);
         self.inner.lock().feed_acks.push(token);
+    }
+
+    /// The first token that it acknowledges. Without writes, the outcome is recorded with that feed's position.
+    #[doc(hidden)]
+    pub fn first_feed_ack(&self) -> Option<Bytes> {
+        self.inner.lock().feed_acks.first().cloned().map(Bytes::from)
     }
 
     /// Discards all buffered writes and acknowledgements.

@@ -14,13 +14,14 @@ const DETAIL: &str = "detail";
 const MAJORITY_FIELDS: [&str; 4] = ["node", "reached", "replicas", "group"];
 
 /// The details that travel as a name alone.
-const NAMED: [Detail; 6] = [
+const NAMED: [Detail; 7] = [
     Detail::RightsUnconfirmed,
     Detail::OverQuota,
     Detail::FeedNotFound,
     Detail::FeedBroken,
     Detail::FeedTakenOver,
     Detail::FeedAcknowledged,
+    Detail::FeedOtherOwner,
 ];
 
 pub(crate) fn encode(error: &Error, metadata: &mut HashMap<String, String>) {

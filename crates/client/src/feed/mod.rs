@@ -2,12 +2,17 @@
 //!
 //! The node cuts the batches and issues their tokens. `stream` reopens a broken stream after the last token, and this
 //! file joins the responses and has the other calls.
+//!
+//! A token covers all earlier batches too. So after a failure, the feed must not go on: it rewinds to its last
+//! acknowledgement.
 
 mod stream;
 
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use drover_txn::FeedToken;
+use drover_txn::FeedTracker;
 use drover_types::{Certainty, Error, Interval, Timestamp};
 use drover_wire::proto::v1::{self, ListFeedsResponse, read_feed_request::Keys};
 use drover_wire::{encode_key_range, watch_event_cost};
@@ -49,6 +54,12 @@ impl FeedQuery {
     pub fn previous(self) -> Self {
         Self(v1::ReadFeedRequest { previous: true, ..self.0 })
     }
+
+    /// Creates the feed even if another user has one with this name, keyspace and range.
+    #[must_use]
+    pub fn separate(self) -> Self {
+        Self(v1::ReadFeedRequest { separate: true, ..self.0 })
+    }
 }
 
 /// Consecutive events of a feed. A transaction is never divided between batches.
@@ -60,7 +71,7 @@ pub struct FeedBatch {
     /// Every change up to this timestamp has been returned. Zero while initial rows remain.
     pub resolved_ts: Timestamp,
     /// Acknowledges this batch and all before it, with [`Client::ack_feed`] or `Transaction::ack_feed`.
-    pub token: Bytes,
+    pub token: FeedToken,
 }
 
 /// The consumer of a feed. Dropping it leaves the feed at its last acknowledgement.
@@ -69,15 +80,19 @@ pub struct Feed {
     client: Client,
     stream: Stream,
     created: bool,
-    /// The token of the last batch that had events, until [`Feed::ack`] has sent it.
-    token: Option<Bytes>,
+    /// The token of the last batch, until [`Feed::ack`] has sent it.
+    token: Option<FeedToken>,
+    tracker: FeedTracker,
+    /// Set while a batch is handled or acknowledged, so that it stays set after an error or a cancellation.
+    must_rewind: bool,
 }
 
 impl Client {
     /// Creates or opens a feed, and takes it over from its previous consumer. It continues after the last acknowledgement.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` if the feed has other keys, or with the detail `FEED_BROKEN` or `FEED_NOT_FOUND`. Safe to repeat.
+    /// `FAILED_PRECONDITION` if the feed has other keys, or with the detail `FEED_BROKEN`, `FEED_NOT_FOUND` or
+    /// `FEED_OTHER_OWNER`. Safe to repeat.
     pub async fn feed(&self, FeedQuery(mut request): FeedQuery) -> Result<Feed, Error> {
         let client = self.pinned();
         request.keyspace_id = client.keyspace_id();
@@ -85,7 +100,14 @@ impl Client {
         let Ok(first) = timeout_at(self.due(), stream.next()).await else {
             return Err(stream.interruption().cloned().unwrap_or_else(stream::stalled));
         };
-        Ok(Feed { client, stream, created: first?.created, token: None })
+        Ok(Feed {
+            client,
+            stream,
+            created: first?.created,
+            token: None,
+            tracker: FeedTracker::default(),
+            must_rewind: false,
+        })
     }
 
     /// Acknowledges the batch that came with `token`, and all before it. Safe to repeat.
@@ -157,19 +179,47 @@ impl Feed {
         self.stream.interruption()
     }
 
+    /// Passes the next batch to `handle`, and acknowledges it afterwards, unless `handle` has given its token to a
+    /// transaction. If `handle` fails or is cancelled, the events since the last acknowledgement come again.
+    ///
+    /// # Errors
+    /// That of `handle`, or as [`Feed::next`] and [`Feed::ack`].
+    pub async fn with_batch<T, E: From<Error>>(
+        &mut self,
+        handle: impl AsyncFnOnce(&FeedBatch) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let batch = self.next().await?;
+        self.must_rewind = true;
+        let handled = handle(&batch).await?;
+        self.must_rewind = false;
+        if !self.tracker.has_transaction() {
+            self.ack().await?;
+        }
+        Ok(handled)
+    }
+
     /// Waits for the next batch. An idle feed returns an empty one about every second. If the node fails or stalls, the
     /// feed resumes on any node. Cancelling the call loses nothing.
+    ///
+    /// If the last [`Feed::ack`] has failed, or the last transaction with a token has ended without a confirmed commit, it
+    /// first returns to the last acknowledgement that took effect. Transactions then refuse the earlier tokens.
     ///
     /// # Errors
     /// A denial, `WRONG_CLUSTER` after a failover, or `FAILED_PRECONDITION`, whose detail may be `FEED_TAKEN_OVER`,
     /// `FEED_BROKEN` or `FEED_NOT_FOUND`.
     pub async fn next(&mut self) -> Result<FeedBatch, Error> {
+        if std::mem::take(&mut self.must_rewind) || self.tracker.has_failed() {
+            self.tracker.rewind();
+            self.stream.rewind();
+            self.token = None;
+        }
+        self.tracker.forget_committed();
         let (mut batch, mut bytes) = (FeedBatch::default(), 0);
         let mut next = Some(self.stream.next().await?);
         while let Some(v1::FeedBatch { events, token, resolved_ts, initial, .. }) = next {
             // Prefer the token of a response with events. The node refuses to commit only such a token twice.
             if batch.events.is_empty() || !events.is_empty() {
-                batch.token = token;
+                batch.token = self.tracker.token(token);
             }
             bytes += events.iter().map(watch_event_cost).sum::<u64>();
             batch.resolved_ts = Timestamp::from_raw(resolved_ts);
@@ -180,9 +230,7 @@ impl Feed {
             // A final error comes again in the next call.
             next = if bytes < JOINED_BYTES { self.stream.next().now_or_never().and_then(Result::ok) } else { None };
         }
-        if !batch.events.is_empty() {
-            self.token = Some(batch.token.clone());
-        }
+        self.token = Some(batch.token.clone());
         Ok(batch)
     }
 
@@ -193,9 +241,12 @@ impl Feed {
     /// As [`Client::ack_feed`].
     pub async fn ack(&mut self) -> Result<(), Error> {
         if let Some(token) = &self.token {
+            self.must_rewind = true;
             self.client.ack_feed(token).await?;
         }
         self.token = None;
+        self.must_rewind = false;
+        self.tracker.forget();
         Ok(())
     }
 }

@@ -28,6 +28,9 @@ pub(super) struct Stream {
     client: Client,
     /// Its `resume` is the last token.
     request: ReadFeedRequest,
+    first_token: Option<Bytes>,
+    /// Whether the feed has not advanced since a rewind.
+    is_rewound: bool,
     /// The node of the current or the failed call, and its epoch then.
     node: Option<(Arc<Node>, Epoch)>,
     /// The mutex only makes the feed `Sync`.
@@ -49,6 +52,8 @@ impl Stream {
         Self {
             client,
             request,
+            first_token: None,
+            is_rewound: false,
             node,
             responses,
             fragments,
@@ -62,6 +67,19 @@ impl Stream {
 
     pub(super) fn interruption(&self) -> Option<&Error> {
         self.interruption.as_ref()
+    }
+
+    /// Makes the stream continue after the last acknowledgement.
+    pub(super) fn rewind(&mut self) {
+        // A node of release 0.8 ignores the flag, and continues after the token or the acknowledgement, whichever is later.
+        self.request.resume = self.first_token.clone().expect("an open feed has received a token");
+        self.request.rewind = true;
+        self.is_rewound = true;
+        self.fragments.clear();
+        // Stay with a node that works.
+        if self.responses.take().is_some() {
+            self.node = None;
+        }
     }
 
     /// Waits for a whole batch.
@@ -112,8 +130,12 @@ impl Stream {
     }
 
     fn accept(&mut self, mut response: FeedBatch) -> Option<FeedBatch> {
+        if mem::take(&mut self.request.rewind) {
+            self.resolved_ts = response.resolved_ts;
+        }
         // A node that is cut off from a group still sends responses, so a repeated one does not count.
         if response.resolved_ts > self.resolved_ts || response.initial || !response.events.is_empty() {
+            self.is_rewound = false;
             self.due = Instant::now() + STALL_TIMEOUT * (1 << self.stalls);
             (self.failures, self.stalls, self.interruption) = (0, 0, None);
         }
@@ -122,7 +144,9 @@ impl Stream {
             return None;
         }
         (self.request.resume, self.resolved_ts) = (response.token.clone(), response.resolved_ts);
-        Some(FeedBatch { events: mem::take(&mut self.fragments), ..response })
+        self.first_token.get_or_insert_with(|| response.token.clone());
+        // A commit with writes would refuse a token at the acknowledged position, which would cause the next rewind.
+        (!self.is_rewound).then(|| FeedBatch { events: mem::take(&mut self.fragments), ..response })
     }
 
     /// Abandons the call. Returns the error if no node would accept another.

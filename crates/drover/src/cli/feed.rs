@@ -6,6 +6,7 @@ use drover_report::json;
 use drover_wire::decode_key_range;
 use serde_json::json;
 
+use super::delivery::Delivery;
 use super::exit::Exit;
 use super::interrupt::change;
 use super::key_names::KeyNames;
@@ -21,7 +22,7 @@ pub enum Command {
     List,
     /// Take over a feed, and print and acknowledge its changes
     ///
-    /// With a range, it creates the feed if needed.
+    /// With a range, it creates the feed if needed. In a pipe, it acknowledges only what the reader has taken.
     Read(ReadArgs),
     /// Delete a feed, and free its history; safe to repeat
     Drop {
@@ -42,6 +43,9 @@ pub struct ReadArgs {
     /// Begin a new feed with the current rows
     #[arg(long)]
     initial: bool,
+    /// Create the feed even if another user has one with this name and range
+    #[arg(long)]
+    separate: bool,
     /// Also print the value that each change replaced
     #[arg(long)]
     previous: bool,
@@ -102,7 +106,7 @@ async fn list(global: &Global, output: &mut Output) -> anyhow::Result<()> {
 }
 
 async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::Result<()> {
-    let ReadArgs { name, range, initial, previous, no_ack, drain } = args;
+    let ReadArgs { name, range, initial, separate, previous, no_ack, drain } = args;
     let notation = global.notation();
     let keys = (!range.is_unbounded()).then(|| range.interval(notation)).transpose()?;
     let client = global.connect().await?;
@@ -110,11 +114,13 @@ async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::R
     let mut query =
         keys.map_or_else(|| FeedQuery::existing(&name), |keys| FeedQuery::new(&name, names.protocol.rows(&keys)));
     query = if initial { query.initial() } else { query };
+    query = if separate { query.separate() } else { query };
     query = if previous { query.previous() } else { query };
     let (mut feed, mut waiter) = (client.feed(query).await?, Waiter::default());
     if feed.is_new() {
         notice(&format!("feed {name} is new, and keeps history until it is read or dropped"));
     }
+    let delivery = if no_ack { Delivery::Unconfirmed } else { Delivery::to(rustix::stdio::stdout())? };
     let until = if drain { Some(client.now().await?) } else { None };
     loop {
         let batch = waiter.next(&mut feed, Feed::next, Feed::interruption).await?;
@@ -123,9 +129,12 @@ async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::R
                 true => output.json(&event_json(notation, names, event))?,
                 false => output.line(&event_line(notation, names, event))?,
             }
+            delivery.end_line(output)?;
         }
         // Print first, so that a kill repeats events instead of losing them.
-        output.flush()?;
+        if !batch.events.is_empty() {
+            delivery.end_batch(output)?;
+        }
         let is_last = until.is_some_and(|until| batch.resolved_ts >= until);
         // The last batch counts even if it is empty, or a feed that is drained now and then would reach its limit.
         if !no_ack && (is_last || !batch.events.is_empty()) {

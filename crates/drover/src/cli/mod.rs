@@ -28,6 +28,7 @@ mod compat;
 mod credentials;
 mod debug;
 mod delete_range;
+mod delivery;
 mod dump;
 mod dynamodb;
 mod etcd;

@@ -8,6 +8,7 @@ use drover_client::{Error, Interval, Reason, Timestamp, Watch, WatchEvent, Watch
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 
+use super::compat::time_of;
 use super::key_names::KeyNames;
 use super::kv::{no_value_json, row_json};
 use super::notation::{RangeArgs, YEAR_2001_MS, parse_time};
@@ -169,16 +170,19 @@ async fn reader_gone() -> io::Error {
     }
 }
 
-/// Timestamp, type, key, value and previous value. Absent fields at the end are omitted.
+/// Timestamp, type, key, value, previous value and expiry. Absent fields are empty, or omitted at the end.
 pub fn event_line(notation: Notation, names: KeyNames, event: &WatchEvent) -> String {
     let [value, previous] =
         [&event.version, &event.previous].map(|version| Some(notation.format(&version.as_ref()?.value)));
-    let line = format!("{}\t{}\t{}", event.timestamp, event.kind.as_str(), names.format(notation, &event.key));
-    match (value, previous) {
-        (None, None) => line,
-        (Some(value), None) => format!("{line}\t{value}"),
-        (value, Some(previous)) => format!("{line}\t{}\t{previous}", value.unwrap_or_default()),
+    let expiry = event.version.as_ref().and_then(|version| version.expire_at);
+    let optional = [value, previous, expiry.map(|at| format!("expires {}", time_of(at)))];
+    let count = optional.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
+    let mut line = format!("{}\t{}\t{}", event.timestamp, event.kind.as_str(), names.format(notation, &event.key));
+    for field in &optional[..count] {
+        line.push('\t');
+        line.push_str(field.as_deref().unwrap_or_default());
     }
+    line
 }
 
 pub fn event_json(notation: Notation, names: KeyNames, event: &WatchEvent) -> Value {

@@ -58,7 +58,7 @@ impl Evaluator<'_> {
         plan.visible = changed;
         plan.rows = rows;
         if let AccessCommand::User(name, Edit::Delete) = command {
-            plan.rows.extend(self.drop_feeds_of(name));
+            plan.rows.extend(self.end_feeds_of(name));
         }
         plan.rows.extend(changed.then(|| put(AccessRow::Revision(access.revision + 1))));
         plan.decided()

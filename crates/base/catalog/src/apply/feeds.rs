@@ -9,7 +9,7 @@ use super::keyspaces::refuse;
 use super::{AuditNote, Evaluator, Plan};
 use crate::feed::{Feed, FeedCommand, FeedName, FeedUpdate, MAX_FEEDS, MAX_FEEDS_PER_USER};
 use crate::keyspace::Keyspace;
-use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey, features};
 
 impl Evaluator<'_> {
     pub(super) fn feed(&self, command: &FeedCommand) -> Result<Plan, CatalogRefusal> {
@@ -69,9 +69,14 @@ impl Evaluator<'_> {
         Ok([dropped, added].concat())
     }
 
-    /// Deletes the feeds of a deleted user, which a later user of that name must not get.
-    pub(super) fn drop_feeds_of(&self, user: &str) -> Vec<CatalogChange> {
-        self.contents.holds.feeds.keys().filter(|name| name.owner == user).map(delete).collect()
+    /// Breaks the feeds of a deleted user. A later user of that name must not get their changes, and their consumer must
+    /// not start again at the present without noticing.
+    pub(super) fn end_feeds_of(&self, user: &str) -> Vec<CatalogChange> {
+        if !self.contents.at_least(features::FEEDS_OUTLIVE_USERS) {
+            return self.contents.holds.feeds.keys().filter(|name| name.owner == user).map(delete).collect();
+        }
+        let broken = |feed: &Feed| put(Feed { broken: Some("its user was deleted".to_owned()), ..feed.clone() });
+        self.live_feeds().filter(|feed| feed.name.owner == user).map(broken).collect()
     }
 
     /// An adoption copies no history from below the floor, so it would break a feed that still needs some.

@@ -23,6 +23,8 @@ pub enum Detail {
     FeedTakenOver,
     /// A transaction acknowledges a batch of a feed that is already acknowledged.
     FeedAcknowledged,
+    /// The feed to be created has the name, the keyspace and the range of another user's.
+    FeedOtherOwner,
     /// A protocol's rows are missing or cannot be decoded.
     DamagedRows,
     /// A client reached none of its endpoints.
@@ -43,6 +45,7 @@ impl Detail {
             Self::FeedBroken => Some("FEED_BROKEN"),
             Self::FeedTakenOver => Some("FEED_TAKEN_OVER"),
             Self::FeedAcknowledged => Some("FEED_ACKNOWLEDGED"),
+            Self::FeedOtherOwner => Some("FEED_OTHER_OWNER"),
             Self::NoMajority(_) => Some("NO_MAJORITY"),
             Self::Unauthenticated
             | Self::PermissionDenied

@@ -14,9 +14,9 @@ pub fn feed_ack(mut bytes: &[u8]) -> bool {
     let Ok(row) = Row::decode_length_delimited(&mut bytes) else { return false };
     let Ok(token) = Token::parse(&Bytes::copy_from_slice(bytes), 16) else { return false };
     assert_eq!(Token::parse(&token.to_bytes(), 16).as_ref(), Ok(&token));
-    for with_writes in [None, Some(Timestamp::MAX)] {
+    for with_writes in [false, true] {
         if let Ok(Some(next)) = token.next_row(Some(&row), with_writes) {
-            assert!(next.position > row.position && next.consumer == row.consumer);
+            assert!(next.position >= row.position && next.consumer == row.consumer);
         }
     }
     true

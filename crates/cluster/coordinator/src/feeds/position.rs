@@ -63,7 +63,7 @@ pub(super) struct Row {
     /// a later batch without events.
     #[prost(message, optional, tag = "3")]
     pub applied: Option<Position>,
-    /// Whether nothing has been acknowledged yet.
+    /// Whether no consumer has acknowledged anything yet.
     #[prost(bool, tag = "4")]
     pub is_new: bool,
 }
@@ -123,25 +123,32 @@ impl Token {
         Ok(&row.position)
     }
 
-    /// The row after an acknowledgement, if it changes. `with_writes` is the snapshot of a transaction that has writes of
-    /// its own, which must not apply twice.
-    pub(super) fn next_row(&self, row: Option<&Row>, with_writes: Option<Timestamp>) -> Result<Option<Row>, Error> {
-        if with_writes.is_some_and(|start_ts| start_ts.raw() < self.opened_ts) {
+    /// Checks that a transaction's snapshot has the takeover. An earlier one would show the previous consumer.
+    pub(super) fn check_snapshot(&self, start_ts: Timestamp) -> Result<(), Error> {
+        if start_ts.raw() < self.opened_ts {
             let message = "the feed was opened after the snapshot; nothing was changed; run the transaction again";
             return Err(Error::definite(Reason::TxnConflict, message));
         }
-        let (acknowledged, applied) = (self.acknowledged(row)?, row.and_then(|row| row.applied.as_ref()));
+        Ok(())
+    }
+
+    /// The row after an acknowledgement, if it changes. `with_writes` is set for a transaction that has writes of its
+    /// own, which must not apply twice.
+    pub(super) fn next_row(&self, row: Option<&Row>, with_writes: bool) -> Result<Option<Row>, Error> {
+        let acknowledged = self.acknowledged(row)?;
+        let applied = row.and_then(|row| row.applied.as_ref());
         if *acknowledged < self.position {
-            let applies_events = with_writes.is_some() && *acknowledged < self.last_events;
+            let applies_events = with_writes && *acknowledged < self.last_events;
             let applied = if applies_events { Some(&self.position) } else { applied }.cloned();
             return Ok(Some(Row { consumer: self.consumer, position: self.position.clone(), applied, is_new: false }));
         }
         let is_repeated = self.has_events || Some(&self.position) <= applied;
-        if with_writes.is_some() && is_repeated && guards::on(Guard::FeedBatchAppliedOnce) {
+        if with_writes && is_repeated && guards::on(Guard::FeedBatchAppliedOnce) {
             let message = "this batch of the feed is already acknowledged; nothing was changed; go on to the next";
             return Err(refusal(Detail::FeedAcknowledged, message));
         }
-        Ok(None)
+        // The node may have advanced a new feed to this position already.
+        Ok(row.filter(|row| row.is_new).map(|row| Row { is_new: false, ..row.clone() }))
     }
 }
 
@@ -166,10 +173,10 @@ mod tests {
         let at = |ts| Position::new(Timestamp::from_raw(ts), None);
         let idle =
             |ts| Token { feed: 0, consumer: 2, opened_ts: 1, position: at(ts), last_events: at(6), has_events: false };
-        let writes = Some(Timestamp::MAX);
+        let writes = true;
         let row = Row { consumer: 2, position: at(5), applied: None, is_new: true };
         let row = idle(7).next_row(Some(&row), writes).unwrap().unwrap();
-        let row = idle(9).next_row(Some(&row), None).unwrap().unwrap();
+        let row = idle(9).next_row(Some(&row), false).unwrap().unwrap();
         assert!(idle(7).next_row(Some(&row), writes).unwrap_err().is(Detail::FeedAcknowledged));
         assert_eq!((idle(8).next_row(Some(&row), writes), row.is_new), (Ok(None), false));
     }

@@ -1,4 +1,4 @@
-//! Reads and writes the rows of feeds: takeovers and acknowledgements.
+//! Reads and writes the rows of feeds: takeovers, rewinds and plain acknowledgements.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +19,10 @@ use rand::RngExt;
 use super::position::{Position, Row, Token};
 use super::{broken, not_found};
 use crate::coordinator::unexpected_response;
-use crate::dispatch::Attempts;
 use crate::keyspace::Sender;
-use crate::{Answer, Coordinator, OtherKeyspaces};
+use crate::{Answer, Coordinator};
 
-const SCOPE: (Sender, KeyspaceId) = (Sender::Native, KeyspaceId::FEEDS);
-/// The most tokens in one commit.
-const MAX_ACKS: usize = 16;
+pub(super) const SCOPE: (Sender, KeyspaceId) = (Sender::Native, KeyspaceId::FEEDS);
 
 /// By the id of their feed.
 pub(super) type Rows = BTreeMap<u64, Row>;
@@ -89,43 +86,47 @@ impl Coordinator {
     ) -> BoxFuture<'a, Result<(), Error>> {
         async move {
             let ids = Vec::from_iter(tokens.iter().map(|token| token.feed));
-            let result = self.change_rows(&ids, |rows| acknowledge(tokens, rows, None), deadline).await;
+            let result = self.change_rows(&ids, |rows| acknowledge(tokens, rows, false), deadline).await;
             self.explain(result.map(drop), &ids, deadline).await
         }
         .boxed()
     }
 
-    /// The reads and writes that a commit's `feed_acks` add to it. They depend only on the request and its snapshot, so
-    /// every attempt gets the same ones. A commit without writes has no primary, and is acknowledged here instead.
-    pub(crate) fn feed_acks_of<'a>(
+    /// Advances a feed that has just been opened, over a stretch without events. Unlike an acknowledgement, this leaves a
+    /// new feed new, because its consumer may not have received the first response.
+    ///
+    /// # Errors
+    /// As [`Coordinator::ack_feeds`].
+    pub fn advance_feed<'a>(
         self: &'a Arc<Self>,
-        keyspace: KeyspaceId,
-        commit: &'a CommitRequest,
+        token: &'a Token,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<OtherKeyspaces, Error>> {
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let advance = move |rows: &Rows| {
+            let old = rows.get(&token.feed);
+            let is_new = old.is_some_and(|row| row.is_new);
+            let next = token.next_row(old, false)?;
+            Ok(Changes::from_iter(next.map(|row| (token.feed, Some(Row { is_new, ..row })))))
+        };
+        async move { self.change_rows(&[token.feed], advance, deadline).await.map(drop) }.boxed()
+    }
+
+    /// Returns the token of the same consumer at the acknowledged position. It writes the row unchanged, so that a commit
+    /// that is still in flight conflicts. That would otherwise apply events which the consumer is about to get again.
+    ///
+    /// # Errors
+    /// As [`Coordinator::ack_feeds`].
+    pub fn rewind_feed(self: &Arc<Self>, token: Token, deadline: Instant) -> BoxFuture<'_, Result<Token, Error>> {
         async move {
-            if commit.feed_acks.len() > MAX_ACKS {
-                let message =
-                    format!("a commit has at most {MAX_ACKS} feed_acks; nothing was changed; send each feed's last");
-                return Err(Error::definite(Reason::BatchTooLarge, message));
-            }
-            let tokens = commit.feed_acks.iter().map(|bytes| Token::parse(bytes, self.limits().key_bytes));
-            let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
-            if commit.mutations.is_empty() {
-                // Run the checks of a read-only commit first. They must not fail once something has changed.
-                self.admit(Some(commit.start_ts), deadline).await?;
-                self.routes_for(keyspace, deadline).await?;
-                return self.ack_feeds(&tokens, deadline).await.map(|()| OtherKeyspaces::default());
-            }
-            let ids = Vec::from_iter(tokens.iter().map(|token| token.feed));
-            let rows = self.read_rows(Some(&ids), commit.start_ts, deadline).await.map_err(|error| {
-                let is_old = error.reason == Reason::SnapshotTooOld;
-                let error = if is_old { error.with_reason(Reason::TxnTooOld) } else { error };
-                Attempts::after(commit.number > 1).failed_before_sending(error)
-            })?;
-            let changes = self.explain(acknowledge(&tokens, &rows, Some(commit.start_ts)), &ids, deadline).await?;
-            let part = request(commit.id, commit.start_ts, &ids, changes);
-            Ok(OtherKeyspaces { parts: vec![(SCOPE, part)], missing: Vec::new() })
+            let mut position = Position::default();
+            let rewrite = |rows: &Rows| {
+                let row = rows.get(&token.feed);
+                position = token.acknowledged(row)?.clone();
+                Ok(Changes::from([(token.feed, row.cloned())]))
+            };
+            let result = self.change_rows(&[token.feed], rewrite, deadline).await;
+            self.explain(result, &[token.feed], deadline).await?;
+            Ok(Token { last_events: position.clone(), position, has_events: false, ..token })
         }
         .boxed()
     }
@@ -197,7 +198,12 @@ impl Coordinator {
     }
 
     /// A broken feed has no row either. Only the catalog can tell it from a dropped one.
-    async fn explain<T>(&self, result: Result<T, Error>, ids: &[u64], deadline: Instant) -> Result<T, Error> {
+    pub(super) async fn explain<T>(
+        &self,
+        result: Result<T, Error>,
+        ids: &[u64],
+        deadline: Instant,
+    ) -> Result<T, Error> {
         if result.as_ref().is_err_and(|error| error.is(Detail::FeedNotFound)) {
             self.check_live(ids, deadline).await?;
         }
@@ -215,7 +221,7 @@ impl Coordinator {
 }
 
 /// Of several tokens of one feed, the furthest counts.
-fn acknowledge(tokens: &[Token], rows: &Rows, with_writes: Option<Timestamp>) -> Result<Changes, Error> {
+pub(super) fn acknowledge(tokens: &[Token], rows: &Rows, with_writes: bool) -> Result<Changes, Error> {
     let (mut tokens, mut changes) = (Vec::from_iter(tokens), Changes::new());
     tokens.sort_by_key(|token| &token.position);
     for token in tokens {
@@ -224,7 +230,7 @@ fn acknowledge(tokens: &[Token], rows: &Rows, with_writes: Option<Timestamp>) ->
     Ok(changes)
 }
 
-fn request(id: TxnId, start_ts: Timestamp, read: &[u64], changes: Changes) -> CommitRequest {
+pub(super) fn request(id: TxnId, start_ts: Timestamp, read: &[u64], changes: Changes) -> CommitRequest {
     let put = |row: Row| TxnUpdate::Put { value: row.encode_to_vec().into(), ttl_ms: None };
     let mutation =
         |(id, row): (u64, Option<Row>)| Mutation { key: key(id), update: row.map_or(TxnUpdate::Delete, put) };
@@ -234,7 +240,7 @@ fn request(id: TxnId, start_ts: Timestamp, read: &[u64], changes: Changes) -> Co
     CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None }
 }
 
-fn key(id: u64) -> Bytes {
+pub(super) fn key(id: u64) -> Bytes {
     Bytes::copy_from_slice(&id.to_be_bytes())
 }
 

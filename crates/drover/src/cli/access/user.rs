@@ -27,7 +27,7 @@ pub enum Command {
     Grant(Roles),
     /// Take roles from a user
     Revoke(Roles),
-    /// Delete a user and revoke its tokens
+    /// Delete a user, revoke its tokens and break its feeds
     Delete {
         /// The user's name
         name: String,

@@ -47,6 +47,10 @@ pub struct FeedRequest {
     pub previous: bool,
     /// The token after which the same consumer continues.
     pub resume: Option<Bytes>,
+    /// Whether that consumer continues after its last acknowledgement instead.
+    pub rewind: bool,
+    /// Whether to create the feed even if another user has one like it.
+    pub separate: bool,
 }
 
 /// One response of a feed's stream.
@@ -91,7 +95,7 @@ impl Session {
             if let (None, Some(keys)) = (&found, wanted.clone()) {
                 let at = coordinator.next_timestamp(deadline).await?;
                 let new = Feed { name: name.clone(), id: rand::random(), keyspace, keys, at, initial: request.initial, broken: None };
-                self.create_feed(front, new, deadline).await?;
+                self.create_feed(front, new, request.separate, deadline).await?;
                 found = find(front, &name, deadline).await?;
             }
             let feed = found.ok_or_else(feeds::not_found)?;
@@ -104,16 +108,18 @@ impl Session {
                 return Err(Error::definite(Reason::FailedPrecondition, message));
             }
             self.caller().authorize(footprint(&feed), deadline).await?;
+            let is_takeover = resumed.is_none();
             let (token, is_new) = match resumed {
                 None => coordinator.take_feed(&feed, deadline).await?,
                 Some(token) if token.feed != feed.id => return Err(feeds::not_found()),
+                Some(token) if request.rewind => (coordinator.rewind_feed(token, deadline).await?, false),
                 Some(mut token) => {
                     // The node may have advanced an idle feed, and its history, beyond the last token that arrived.
                     token.position = coordinator.feed_position(&token, deadline).await?.max(token.position);
                     (token, false)
                 }
             };
-            Ok(Reader::new(self.clone(), feed, token, request.previous)?.into_stream(is_new))
+            Ok(Reader::new(self.clone(), feed, token, request.previous)?.into_stream(is_takeover, is_new))
         }))
     }
 
@@ -144,11 +150,15 @@ impl Session {
         result.map_err(|error| self.caller().redact(error))
     }
 
-    async fn create_feed(&self, front: &Front, new: Feed, deadline: Instant) -> Result<(), Error> {
+    async fn create_feed(&self, front: &Front, new: Feed, separate: bool, deadline: Instant) -> Result<(), Error> {
         self.caller().authorize(footprint(&new), deadline).await?;
         front.coordinator().limits().check_interval(&new.keys)?;
         let routes = front.coordinator().routes_for(new.keyspace, deadline).await?;
         Layout::new(&routes, new.keyspace)?.spans(&new.keys)?;
+        // The catalog need not repeat this check. Two feeds that are created at the same time miss nothing.
+        if !separate && new.may_replace_one_of(&front.coordinator().read_feeds(deadline).await?.1) {
+            return Err(feeds::other_owner(&new.name.name));
+        }
         let (id, actor) = (RequestId(rand::random()), self.caller().name().unwrap_or("unnamed").to_owned());
         let kind = CatalogCommandKind::Hold(HoldCommand::Feed(FeedCommand::Create(new)));
         front.run_catalog(id, actor, kind, deadline).await.map(drop)

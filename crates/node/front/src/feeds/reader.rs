@@ -51,6 +51,8 @@ pub(super) struct Reader {
     watch: Option<WatchUpdates>,
     check_period: Duration,
     checked_at: Instant,
+    /// Whether it has just taken over the feed, and has neither found an event nor advanced the feed since.
+    is_catching_up: bool,
 }
 
 impl Reader {
@@ -59,10 +61,22 @@ impl Reader {
         let (front, check_period) =
             (Arc::clone(ingress.front()?), CHECK_PERIOD.min(ingress.watches()?.retention() / 8));
         let (mode, checked_at) = (Mode::Whole, Instant::now());
-        Ok(Self { session, front, feed, token, previous, mode, watch: None, check_period, checked_at })
+        Ok(Self {
+            session,
+            front,
+            feed,
+            token,
+            previous,
+            mode,
+            watch: None,
+            check_period,
+            checked_at,
+            is_catching_up: false,
+        })
     }
 
-    pub(super) fn into_stream(mut self, created: bool) -> FeedBatches {
+    pub(super) fn into_stream(mut self, is_takeover: bool, created: bool) -> FeedBatches {
+        self.is_catching_up = is_takeover;
         let first = FeedBatch { created, ..self.batch(Vec::new(), self.token.position.clone(), false) };
         let rest = stream::try_unfold(self, |mut this| async move {
             match Box::pin(this.next()).await {
@@ -78,6 +92,11 @@ impl Reader {
             Some(start) => self.rows(start).await?,
             None => self.changes().await?,
         };
+        self.is_catching_up &= response.0.events.is_empty();
+        if self.is_catching_up && !response.0.initial && self.token.position > self.token.last_events {
+            self.is_catching_up = false;
+            self.advance().await;
+        }
         if self.checked_at.elapsed() >= self.check_period {
             match self.check().await {
                 Err(error) if error.reason == Reason::FailedPrecondition => return Err(error),
@@ -116,6 +135,7 @@ impl Reader {
                 (request.keyspace, request.after) = (self.feed.keyspace, Some(self.token.position.ts()));
                 (request.previous, request.progress) = (self.previous, Some(PROGRESS.min(self.check_period)));
                 (request.whole_transactions, request.update_bytes) = (self.mode == Mode::Whole, BACKLOG_BYTES);
+                request.reports_catch_up = self.is_catching_up;
                 self.watch = Some(self.session.open_watch(request, None).await?);
             }
             let next = self.watch.as_mut().expect("it was just opened").next().await;
@@ -153,6 +173,22 @@ impl Reader {
         let resolved = if end.next_row.is_some() { Timestamp::ZERO } else { end.ts() };
         (self.token.position, self.token.has_events) = (end, has_events);
         FeedBatch { events, token: Some(self.token.to_bytes()), resolved, ..FeedBatch::default() }
+    }
+
+    /// Advances a feed that had no events to deliver when it was opened. A job that polls once exits before the first
+    /// check, so its feed would otherwise reach the limit of the lag.
+    async fn advance(&mut self) {
+        let coordinator = Arc::clone(self.front.coordinator());
+        let token = self.token.clone();
+        let deadline = self.front.deadline(0, None);
+        // The task completes even if the consumer exits now. Wait for it, because it would conflict with a transaction
+        // that acknowledges this response. If it fails, the periodic check repeats it, or reports the cause.
+        let task = tokio::spawn(async move {
+            if let Err(error) = coordinator.advance_feed(&token, deadline).await {
+                tracing::debug!(%error, "failed to advance an idle feed");
+            }
+        });
+        let _ = tokio::time::timeout(CHECK_TIMEOUT, task).await;
     }
 
     /// Notices a takeover or a drop, and advances a feed whose consumer has acknowledged every event. An idle feed would

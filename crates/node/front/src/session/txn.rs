@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_coordinator::feeds::Token;
 use drover_types::{Attempt, Error, KeyspaceId, Reason, Reservation, Timestamp, TxnId, TxnStatus};
 
 use super::Session;
@@ -68,6 +69,26 @@ impl Session {
         front.check_serving()?;
         let _span = trace::span(Phase::Commit);
         let abort = |id| front.coordinator().abort_txn(keyspace, id, primary.clone(), start_ts, deadline);
+        self.ask_about_txn(id, true, deadline, abort).await
+    }
+
+    /// Like [`Session::abort_txn`], for a transaction that only acknowledges feeds. `first` is its first token. It needs no
+    /// grant, as an acknowledgement does not.
+    ///
+    /// # Errors
+    /// If the token is damaged, or as any write.
+    pub async fn abort_feed_acks(
+        &self,
+        id: TxnId,
+        first: Bytes,
+        start_ts: Timestamp,
+        timeout: Option<Duration>,
+    ) -> Result<TxnStatus, Error> {
+        let (front, deadline) = self.authorize(Footprint::Nothing, timeout).await?;
+        front.check_serving()?;
+        let first = Token::parse(&first, front.coordinator().limits().key_bytes)?;
+        let _span = trace::span(Phase::Commit);
+        let abort = |id| front.coordinator().abort_feed_acks(id, &first, start_ts, deadline);
         self.ask_about_txn(id, true, deadline, abort).await
     }
 

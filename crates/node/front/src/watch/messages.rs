@@ -31,6 +31,8 @@ pub struct WatchRequest {
     pub whole_transactions: bool,
     /// The size up to which an update collects the events of a backlog.
     pub(crate) update_bytes: usize,
+    /// Whether an update follows as soon as the watch has reached the present, even without events.
+    pub(crate) reports_catch_up: bool,
 }
 
 #[derive(Debug)]
@@ -104,6 +106,7 @@ impl WatchRequest {
             progress: None,
             whole_transactions: false,
             update_bytes: UPDATE_BYTES,
+            reports_catch_up: false,
         }
     }
 

@@ -79,11 +79,15 @@ impl Session {
     /// If the request is invalid or denied, its history is collected, or the node does not admit it.
     pub async fn open_watch(&self, request: WatchRequest, timeout: Option<Duration>) -> Result<WatchUpdates, Error> {
         let (stream, updates) = self.stream()?;
+        let reports_catch_up = request.reports_catch_up;
         let (create, slot) = stream.watches.admit(request, &stream.caller).map_err(|error| stream.report(error))?;
         let batching = Batching::new(&create);
         let watcher = stream.start(create, timeout).await.map_err(|error| stream.report(error))?;
         tokio::spawn(async move {
             let (control, _slot) = (Control::new(i64::MAX), slot);
+            if reports_catch_up {
+                control.request_progress();
+            }
             let deliver = async { Err(Delivery::new(&stream, 0, &control, watcher, batching).run().await) };
             stream.supervise(Box::pin(deliver)).await;
         });

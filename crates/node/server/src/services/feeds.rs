@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt};
 use tonic::Request;
 
 use super::call::{Reply, ReplyStream, caller_of, grpc_timeout, respond, session_of, timeout_of};
-use super::command::{actor, request_id, require_version, unexpected_reply};
+use super::command::{actor, invalid, request_id, require_version, unexpected_reply};
 
 const DROP_ANY: Operation = Operation::new("Feeds/Drop for the feed of another user", &[Privilege::Operate]);
 
@@ -37,14 +37,17 @@ pub(crate) async fn read(
 }
 
 pub(super) fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error> {
-    let v1::ReadFeedRequest { name, keys, keyspace_id, initial, previous, resume } = request;
+    let v1::ReadFeedRequest { name, keys, keyspace_id, initial, previous, resume, rewind, separate } = request;
     let keys = match keys {
         Some(Keys::Prefix(prefix)) => Some(Interval::prefix(prefix)),
         Some(Keys::Range(range)) => Some(decode_key_range(Some(range))?),
         None => None,
     };
     let (keyspace, resume) = (KeyspaceId(keyspace_id), (!resume.is_empty()).then_some(resume));
-    Ok(FeedRequest { name, keyspace, keys, initial, previous, resume })
+    if rewind && resume.is_none() {
+        return Err(invalid("rewind needs a token in resume"));
+    }
+    Ok(FeedRequest { name, keyspace, keys, initial, previous, resume, rewind, separate })
 }
 
 fn encode(FeedBatch { events, token, resolved, initial, created }: FeedBatch) -> v1::FeedBatch {

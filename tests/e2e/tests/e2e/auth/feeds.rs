@@ -1,10 +1,10 @@
 //! Who sees, reads and drops a feed.
 
-use drover_client::FeedQuery;
+use drover_client::{Detail, FeedQuery};
 
 use super::*;
 use crate::cli::Cli;
-use crate::feeds::{drain, end_of, keys, next_events, query};
+use crate::feeds::{detail, drain, end_of, keys, next_events, query};
 use crate::upgrade::OWN_VERSION;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -45,7 +45,31 @@ async fn a_user_has_its_own_feeds_within_its_grants_and_up_to_a_limit() {
     }
     assert!(ada.feed(query("more", "a/")).await.unwrap_err().message.contains("32 feeds"));
     root.delete_user("ada").await.unwrap();
-    assert_eq!(listed(&root).await, []);
+    let feeds = root.feeds().await.unwrap().feeds;
+    assert_eq!(Vec::from_iter(feeds.iter().map(|feed| feed.broken.as_str())), ["its user was deleted"; 32]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_whose_user_changes_or_is_created_again_does_not_start_at_the_present() {
+    let (cluster, root) = start().await;
+    for user in ["ada", "bob"] {
+        create(&root, user, &[Grant::Read("a/".into())]).await;
+    }
+    let bob = as_user(&cluster, 1, "bob").await;
+    as_user(&cluster, 1, "ada").await.feed(query("f", "a/")).await.unwrap();
+    assert_eq!(detail(bob.feed(query("f", "a/")).await), Detail::FeedOtherOwner);
+
+    root.delete_user("ada").await.unwrap();
+    assert_eq!(detail(bob.feed(query("f", "a/")).await), Detail::FeedOtherOwner);
+    root.create_user("ada", &["ada"]).await.unwrap();
+    let ada = as_user(&cluster, 1, "ada").await;
+    assert_eq!(detail(ada.feed(query("f", "a/")).await), Detail::FeedBroken);
+
+    assert!(bob.feed(query("f", "a/").separate()).await.unwrap().is_new());
+    bob.feed(query("f", "a/")).await.unwrap();
+    let cli = Cli::of(&cluster);
+    cli.refused("feed read f --prefix a/ --drain", "FAILED_PRECONDITION").await;
+    assert_eq!(cli.run("feed read f --prefix a/ --drain --separate").await.code, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,7 +95,8 @@ async fn a_feed_without_an_owner_passes_to_the_first_user_who_opens_its_range() 
     let mut feed = ada.feed(query("f", "a/")).await.unwrap();
     assert!(!feed.is_new());
     assert_eq!(keys(&drain(&anyone, &mut feed).await), ["a/missed"]);
-    assert!(bob.feed(query("f", "a/")).await.unwrap().is_new());
+    assert_eq!(detail(bob.feed(query("f", "a/")).await), Detail::FeedOtherOwner);
+    assert!(bob.feed(query("f", "a/").separate()).await.unwrap().is_new());
     let owners = anyone.feeds().await.unwrap().feeds.into_iter().map(|feed| feed.owner);
     assert_eq!(Vec::from_iter(owners), ["ada", "bob", "eve"]);
 }

@@ -123,8 +123,15 @@ async fn a_quota_refuses_no_acknowledgement_and_a_served_keyspace_has_feeds_too(
     let mut served = redis.feed(query("rows", "")).await.unwrap();
     let mut socket = tokio::net::TcpStream::connect(cluster.node(NodeId(1)).redis_address()).await.unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut socket, b"SET greeting hello\r\n").await.unwrap();
-    while !next_events(&mut served).await.events.iter().any(|event| event.key.starts_with(b"greeting")) {}
-    served.ack().await.unwrap();
+    let mut batch = next_events(&mut served).await;
+    while !batch.events.iter().any(|event| event.key.starts_with(b"greeting")) {
+        batch = next_events(&mut served).await;
+    }
+    // A transaction that only acknowledges may read a keyspace that it could not write.
+    let txn = redis.begin();
+    txn.get("absent").await.unwrap();
+    txn.ack_feed(batch.token);
+    txn.commit().await.unwrap();
 }
 
 /// Hazard H114.

@@ -1,5 +1,6 @@
 //! Feeds: delivery, acknowledgements and takeovers. `auth` and `backup` have their own tests of feeds.
 
+mod failures;
 mod limits;
 
 use std::collections::BTreeMap;
@@ -196,7 +197,7 @@ async fn a_transaction_applies_a_batch_once_whoever_takes_over() {
         txns.begin(v1::TxnBeginRequest::default()).await.unwrap().into_inner();
     let keyspace_id = index.keyspace_status("index", false).await.unwrap().id;
     let update = Some(v1::mutation::Update::Delete(v1::DeleteUpdate {}));
-    let (mutations, feed_acks) = (vec![v1::Mutation { key: "k".into(), update }], vec![batch.token.clone()]);
+    let (mutations, feed_acks) = (vec![v1::Mutation { key: "k".into(), update }], vec![batch.token.clone().into()]);
     let commit = v1::TxnCommitRequest {
         txn_id: txn_id.clone(),
         start_ts,
@@ -220,13 +221,13 @@ async fn a_transaction_applies_a_batch_once_whoever_takes_over() {
     let address = format!("http://{}", cluster.node(NodeId(1)).grpc_address());
     let mut runs = v1::transactions_client::TransactionsClient::connect(address).await.unwrap();
     let write = Step::Write(v1::RunWrite { mutations: commit.mutations });
-    let steps = [write, Step::FeedAck(token.clone()), Step::Commit(v1::Unit {})];
+    let steps = [write, Step::FeedAck(token.clone().into()), Step::Commit(v1::Unit {})];
     let requests = steps.map(|step| v1::RunRequest { step: Some(step), keyspace_id, ..Default::default() });
     let mut responses = runs.run(futures::stream::iter(requests)).await.unwrap().into_inner();
     while responses.message().await.unwrap().is_some() {}
     assert_eq!(detail(apply(&index, "twice", &token).await), Detail::FeedAcknowledged);
 
-    // Without writes, a commit is a plain acknowledgement, which may be repeated.
+    // Without writes, a commit may be repeated.
     client.put("b", "1").await.unwrap();
     let batch = next_events(&mut new).await;
     for _ in 0..2 {
@@ -275,7 +276,7 @@ async fn a_resumed_stream_acknowledges_no_event_but_its_first_token_does() {
     let position = async || client.feeds().await.unwrap().feeds[0].position_ts;
     let mut feed = client.feed(query("f", "")).await.unwrap();
     let written = client.put("a", "1").await.unwrap();
-    let resume = next_events(&mut feed).await.token;
+    let resume = next_events(&mut feed).await.token.into();
     drop(feed);
 
     let mut feeds = FeedsClient::connect(format!("http://{}", cluster.node(NodeId(1)).grpc_address())).await.unwrap();

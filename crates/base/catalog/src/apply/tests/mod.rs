@@ -2,6 +2,7 @@
 
 mod access;
 mod compat;
+mod feeds;
 mod grants;
 mod groups;
 mod history;

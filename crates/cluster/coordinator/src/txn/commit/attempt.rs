@@ -5,7 +5,9 @@ use std::sync::Arc;
 use drover_fsm::TxnCrash;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_raftgroup::reached;
-use drover_types::{Attempt, Certainty, Error, Outcome, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef, TxnWrite};
+use drover_types::{
+    Attempt, Certainty, Error, KeyspaceId, Outcome, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef, TxnWrite,
+};
 use drover_wire::GroupReply;
 
 use super::{CommitAttempt, Ended, Origin, check_not_after, lock_conflict, too_late};
@@ -167,7 +169,11 @@ impl CommitAttempt<'_> {
             Reason::TimeoutIndefinite => "the deadline passed without a response, and it may have been committed",
             _ => &error.message,
         };
-        let message = format!("{why}; check the status of transaction {id} under the key {primary} later");
+        let message = match self.origin.keyspace {
+            // No client can name the row of a feed.
+            KeyspaceId::FEEDS => format!("{why}; send the request again"),
+            _ => format!("{why}; check the status of transaction {id} under the key {primary} later"),
+        };
         error.with_certainty(Certainty::Unknown).reworded(|_| message)
     }
 

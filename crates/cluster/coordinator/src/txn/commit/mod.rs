@@ -203,11 +203,11 @@ impl Coordinator {
         // Validation would scan and count the rows of each range, such as each page of a scan that starts over.
         Interval::join_overlapping(&mut request.reads.intervals);
         self.limits().check_txn(&request.mutations, &request.reads)?;
-        let positions = match request.feed_acks.is_empty() {
-            true => OtherKeyspaces::default(),
-            false => self.feed_acks_of(keyspace, &request, deadline).await?,
+        let ((scope, request), others) = match request.feed_acks.is_empty() {
+            true => (((sender, keyspace), request), OtherKeyspaces::default()),
+            false => self.with_feed_acks(((sender, keyspace), request), deadline).await?,
         };
-        self.commit_checked((sender, keyspace), request, &positions, not_after, false, deadline).await
+        self.commit_checked(scope, request, &others, not_after, false, deadline).await
     }
 
     async fn commit_checked(
@@ -369,7 +369,10 @@ impl Coordinator {
             let translated = layout(scope).and_then(|first| {
                 let mut stored = StoredCommit::new(&first, request, &limits)?;
                 for (scope, part) in &others.parts {
-                    stored.append(StoredCommit::new(&layout(*scope)?, part, &limits)?);
+                    // A native client may read a keyspace that it may not write.
+                    let only_reads = matches!(scope.0, Sender::Native) && part.mutations.is_empty();
+                    let other = if only_reads { Layout::new(&routes, scope.1)? } else { layout(*scope)? };
+                    stored.append(StoredCommit::new(&other, part, &limits)?);
                 }
                 Ok(stored)
             });

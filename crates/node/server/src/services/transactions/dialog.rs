@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_coordinator::feeds::Token;
 use drover_front::{Received, Session};
 use drover_txn::{Backend, ScanOptions, Transaction, TransactionOptions};
 use drover_types::{Error, Interval, KeyspaceId, Limits, Mutation, Reason, TxnUpdate, Update};
@@ -93,7 +94,7 @@ async fn receive(session: &Session, requests: &mut Requests, due: Instant) -> Re
 /// The fields that every response has.
 fn describe(txn: &Transaction, keyspace: KeyspaceId) -> v1::RunResponse {
     let start_ts = txn.start_ts().unwrap_or_default();
-    let token = txn.primary().map(|primary| RunToken { id: txn.id(), start_ts, keyspace, primary }.encode());
+    let token = RunToken::of(txn, keyspace).as_ref().map(RunToken::encode);
     v1::RunResponse { start_ts: start_ts.raw(), token: token.unwrap_or_default(), ..Default::default() }
 }
 
@@ -122,6 +123,8 @@ impl Dialog<'_> {
                 Step::DeleteRange(range) => deleted = self.delete_range(txn, decode_key_range(Some(range))?).await?,
                 Step::FeedAck(token) => {
                     self.keep(1, bytes)?;
+                    // The run's token may contain this one, and must be one that `Settle` accepts.
+                    Token::parse(&token, self.limits.key_bytes)?;
                     txn.ack_feed(token);
                 }
                 // An empty run would commit, and the client would think that the discarded writes had.
@@ -134,7 +137,7 @@ impl Dialog<'_> {
             }
             must_start_over = false;
             // The token needs the snapshot, and so does the commit.
-            if txn.start_ts().is_none() && txn.primary().is_some() {
+            if txn.start_ts().is_none() && RunToken::of(txn, self.keyspace).is_some() {
                 txn.start_at(backend.fresh_timestamp(self.due.saturating_duration_since(Instant::now())).await?);
             }
             let rest = rest.as_ref().map(encode_key_range);

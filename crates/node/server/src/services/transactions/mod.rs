@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use drover_front::Session;
 use drover_front::budget::Charge;
-use drover_types::{Error, TxnStatus};
+use drover_types::{Error, KeyspaceId, TxnStatus};
 use drover_wire::error_to_status;
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::transactions_server::Transactions;
@@ -42,7 +42,11 @@ async fn settle(session: &Session, token: &[u8], timeout: Option<Duration>) -> R
     let Some(RunToken { keyspace, id, start_ts, primary }) = RunToken::decode(token)? else {
         return Ok(v1::SettleRunResponse::default());
     };
-    Ok(match session.abort_txn(keyspace, id, primary, start_ts, timeout).await? {
+    let status = match keyspace {
+        KeyspaceId::FEEDS => session.abort_feed_acks(id, primary, start_ts, timeout).await?,
+        _ => session.abort_txn(keyspace, id, primary, start_ts, timeout).await?,
+    };
+    Ok(match status {
         TxnStatus::Committed { commit_ts, .. } => v1::SettleRunResponse { committed: true, commit_ts: commit_ts.raw() },
         TxnStatus::RolledBack { .. } => v1::SettleRunResponse::default(),
         open @ (TxnStatus::Nothing | TxnStatus::Prepared { .. }) => {
