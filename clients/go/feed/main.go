@@ -16,6 +16,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
+// show exits if it cannot print, because the next acknowledgement would cover this event too.
+func show(event *pb.WatchEvent) {
+	line := fmt.Sprintf("%d %q %q", event.CommitTs, event.Key, event.Version.GetValue())
+	if expireAt := event.Version.GetExpireAt(); expireAt != 0 {
+		line += fmt.Sprintf(" expires %d", expireAt)
+	}
+	if _, err := fmt.Println(line); err != nil {
+		log.Fatal(err)
+	}
+}
+
 // consume reads the feed until the node fails, and keeps the position in the request.
 func consume(node string, request *pb.ReadFeedRequest) error {
 	pings := grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second})
@@ -33,7 +44,7 @@ func consume(node string, request *pb.ReadFeedRequest) error {
 		events = append(events, batch.GetEvents()...)
 		if err == nil && !batch.Fragment {
 			for _, event := range events {
-				fmt.Printf("%d %q %q\n", event.CommitTs, event.Key, event.Version.GetValue())
+				show(event)
 			}
 			events, request.Resume = nil, batch.Token
 			_, err = client.Ack(context.Background(), &pb.AckFeedRequest{Token: batch.Token})

@@ -2,10 +2,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 
+import grpc
 import pytest
 
 from cluster import TIMEOUT, Cluster, wait_for
 from drover import (
+    ConflictError,
     DefiniteError,
     Entry,
     Event,
@@ -16,6 +18,7 @@ from drover import (
     UnknownOutcomeError,
 )
 from drover.v1.feed_pb2 import AckFeedRequest, FeedBatch
+from drover.v1.kv_pb2 import TxnCommitRequest
 from drover.v1.watch_pb2 import WatchEvent
 from proxy import deliver, lose_request, lose_response, refuse
 
@@ -109,10 +112,10 @@ def test_a_transaction_acknowledges_once_and_only_if_it_commits(db):
     with db.feed("f", start="a") as feed:
         events = write_pair(db)
         assert feed.poll(TIMEOUT) == events
-        with pytest.raises(ZeroDivisionError):
-            db.transaction(lambda txn: (feed.ack(txn), 1 / 0))
         # A poll without events leaves the earlier ones to be acknowledged.
         assert feed.poll(0.05) == []
+        with pytest.raises(ZeroDivisionError):
+            db.transaction(lambda txn: (feed.ack(txn), 1 / 0))
         count(db, feed, events)
         with pytest.raises(FeedAcknowledgedError):
             count(db, feed, events)
@@ -120,30 +123,139 @@ def test_a_transaction_acknowledges_once_and_only_if_it_commits(db):
     assert db.get("0") == b"2"
 
 
-def test_a_rerun_that_polls_again_cannot_skip_events(proxied, proxy):
-    events = write_pair(proxied)
+def test_a_rerun_that_polls_again_gets_the_same_events(proxied, proxy):
+    events, polled = write_pair(proxied), []
     proxy.faults["Commit"] = [refuse("TXN_CONFLICT")]
-    with proxied.feed("f", start="a", initial=True) as feed, pytest.raises(RuntimeError, match="would skip"):
-        proxied.transaction(lambda txn: (feed.poll(TIMEOUT), feed.ack(txn)))
-    with proxied.feed("f") as feed:
-        assert list(islice(feed, 2)) == events
+    with proxied.feed("f", start="a", initial=True) as feed:
+        proxied.transaction(lambda txn: (polled.append(feed.poll(TIMEOUT)), feed.ack(txn)))
+    assert polled == [events, events]
+
+
+def test_a_read_before_the_acknowledging_transaction_has_finished_is_refused(db):
+    with db.feed("f", start="a") as feed:
+        assert write_pair(db) == feed.poll(TIMEOUT)
+        with db.begin() as txn:
+            feed.ack(txn)
+            with pytest.raises(RuntimeError, match="has not finished"):
+                feed.poll(0)
 
 
 @pytest.mark.parametrize("fail", [lambda txn: txn.increment("1"), lambda _: 1 / 0], ids=["commit", "function"])
-def test_a_poll_after_a_failed_transaction_cannot_skip_its_events(db, fail):
+def test_the_events_of_a_failed_transaction_come_again_unless_they_are_skipped(db, fail):
     db.put("1", "no counter")
     with db.feed("f", start="a") as feed:
-        for recover in (lambda: db.transaction(feed.ack), feed.ack):
-            assert write_pair(db) == feed.poll(TIMEOUT)
+        events = write_pair(db)
+        for _ in range(2):
+            assert feed.poll(TIMEOUT) == events
             with pytest.raises((DefiniteError, ZeroDivisionError)):
                 db.transaction(lambda txn: (feed.ack(txn), fail(txn)))
-            assert feed.poll(0.05) == []
-            later = write_pair(db)
-            with pytest.raises(RuntimeError, match="would skip"):
-                feed.poll(TIMEOUT)
-            recover()
-            assert feed.poll(TIMEOUT) == later
+        feed.ack()
+        assert write_pair(db) == feed.poll(TIMEOUT)
+
+
+@pytest.mark.parametrize("fault", [lose_request, lose_response], ids=["lost", "committed"])
+def test_a_read_after_an_unknown_commit_continues_after_what_was_applied(proxied, proxy, fault):
+    with proxied.feed("f", start="a") as feed:
+        events = write_pair(proxied)
+        assert feed.poll(TIMEOUT) == events
+        proxy.faults["Commit"] = [fault, refuse("INTERNAL")]
+        with pytest.raises(UnknownOutcomeError):
+            count(proxied, feed, events)
+        # A poll that finds nothing must not let its transaction acknowledge the earlier events.
+        count(proxied, feed, feed.poll(0))
+        last = proxied.put("last", "")
+        while feed.resolved_ts < last:
+            count(proxied, feed, feed.poll(TIMEOUT))
+    assert proxied.get("0") == b"3"
+
+
+def test_a_commit_that_arrives_after_the_rewind_conflicts(proxied, proxy):
+    with proxied.feed("f", start="a") as feed:
+        events = write_pair(proxied)
+        assert feed.poll(TIMEOUT) == events
+        proxy.faults["Commit"] = [lose_request, refuse("INTERNAL")]
+        with pytest.raises(UnknownOutcomeError):
+            count(proxied, feed, events)
+        assert feed.poll(TIMEOUT) == events
+        delayed = proxy.requests["Commit"][-2]
+        assert TxnCommitRequest.FromString(delayed).feed_acks
+        with pytest.raises(grpc.RpcError) as caught:
+            proxy.channel.unary_unary("/drover.v1.Txn/Commit")(delayed)
+        assert caught.value.code() == grpc.StatusCode.ABORTED
+        count(proxied, feed, events)
+    assert proxied.get("0") == b"2"
+
+
+def test_the_events_of_a_failed_ack_come_again(proxied, proxy):
+    with proxied.feed("f", start="a") as feed:
+        events = write_pair(proxied)
+        assert list(islice(feed, 2)) == events
+        proxy.faults["Ack"] = [lose_request, refuse("INTERNAL")]
+        with pytest.raises(UnknownOutcomeError):
             feed.ack()
+        assert list(islice(feed, 2)) == events
+
+
+def test_a_block_acknowledges_its_batch_only_if_it_succeeds(db):
+    with db.feed("f", start="a") as feed:
+        events = write_pair(db)
+        with pytest.raises(ZeroDivisionError), feed.batch(TIMEOUT):
+            _ = 1 / 0
+        # This block hides the failure of its transaction.
+        with feed.batch(TIMEOUT) as batch, pytest.raises(ZeroDivisionError):
+            db.transaction(lambda txn: (feed.ack(txn), 1 / 0))
+        assert batch == events
+        with feed.batch(TIMEOUT) as batch:
+            assert batch == events
+    later = write_pair(db)
+    with db.feed("f") as feed:
+        assert feed.poll(TIMEOUT) == later
+
+
+def test_a_consumer_that_was_taken_over_does_not_take_the_feed_back_by_rewinding(db):
+    with db.feed("f", start="a") as first:
+        events = write_pair(db)
+        with pytest.raises(FeedTakenOverError), first.batch(TIMEOUT):
+            db.feed("f").close()
+        with pytest.raises(FeedTakenOverError):
+            first.poll(TIMEOUT)
+    with db.feed("f") as feed:
+        assert feed.poll(TIMEOUT) == events
+
+
+@pytest.mark.parametrize("with_txn", [False, True], ids=["plain", "transaction"])
+def test_a_job_that_polls_a_quiet_feed_keeps_it_current(db, with_txn):
+    db.feed("f", prefix="quiet/").close()
+    began = db.timestamp()
+    with db.feed("f") as feed:
+        wait_for(lambda: feed.poll(0.01) or feed.resolved_ts > began)
+        if with_txn:
+            db.transaction(feed.ack)
+        else:
+            feed.ack()
+    wait_for(lambda: db.feeds()[0].position_ts > began)
+    with db.feed("f") as feed:
+        assert feed.is_new == with_txn
+
+
+def test_a_transaction_that_only_acknowledges_conflicts_if_its_read_has_changed(proxied, proxy):
+    def acknowledge(feed):
+        with proxied.begin() as txn:
+            txn.get("0")
+            feed.ack(txn)
+            proxied.put("0", "changed")
+
+    with proxied.feed("f", start="a") as feed:
+        events = write_pair(proxied)
+        assert feed.poll(TIMEOUT) == events
+        with pytest.raises(ConflictError):
+            acknowledge(feed)
+        assert feed.poll(TIMEOUT) == events
+        proxy.faults["Commit"] = [lose_request, refuse("INTERNAL")]
+        with pytest.raises(UnknownOutcomeError) as caught:
+            acknowledge(feed)
+        assert proxied.settle(caught.value) is None
+        assert feed.poll(TIMEOUT) == events
 
 
 def test_feeds_are_listed_and_dropped(db):
@@ -230,9 +342,7 @@ def test_a_feed_skips_nothing_after_another_has_failed_their_transaction(db):
         db.drop_feed("dropped")
         with pytest.raises(FeedNotFoundError):
             db.transaction(lambda txn: (txn.put("z", "1"), kept.ack(txn), dropped.ack(txn)))
-        db.put("a2", "2")
-        with pytest.raises(RuntimeError, match="would skip them"):
-            kept.poll(TIMEOUT)
+        assert [event.key for event in kept.poll(TIMEOUT)] == [b"a1"]
 
 
 def test_an_unknown_ack_is_repeated_and_an_unknown_commit_is_settled(proxied, proxy):

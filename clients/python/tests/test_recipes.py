@@ -9,8 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from cluster import wait_for
-from drover import FeedTakenOverError
+from drover import FeedTakenOverError, UnknownOutcomeError
 from manual import program_of
+from proxy import lose_request, lose_response, refuse
 
 WORKERS = 4
 
@@ -21,6 +22,7 @@ def recipes(cluster):
     with cluster.connect() as db:
         db.delete_range("")
         db.drop_feed("mailer")
+        db.drop_feed("copier")
     exec(program_of("docs/using/recipes.md", cluster), names)
     names["db"].close()
     return SimpleNamespace(**names)
@@ -121,3 +123,40 @@ def test_the_outbox_counts_each_message_once_through_crashes_and_takeovers(recip
         placed.result()
     assert sorted(mail.values()) == sorted(b"placed %d" % order for order in orders)
     assert int(db.get("sent")) == len(orders) < len(sends)
+
+
+@pytest.mark.usefixtures("no_feeds")
+@pytest.mark.parametrize("failure", ["send", "lost commit", "lost response"])
+def test_the_outbox_in_a_retry_loop_sends_and_records_every_message(recipes, proxied, proxy, failure):
+    mail, errors = {}, []
+
+    def send(key, value):
+        if failure == "send" and not errors:
+            raise InterruptedError
+        mail[key] = value
+
+    def relay():
+        try:
+            recipes.relay(proxied, feed, send)
+        except (InterruptedError, UnknownOutcomeError) as error:
+            errors.append(error)
+            proxied.transaction(partial(recipes.place_order, order=2))
+        return not proxied.count("outbox/")
+
+    proxied.transaction(partial(recipes.place_order, order=1))
+    if failure != "send":
+        proxy.faults["Commit"] = [lose_request if failure == "lost commit" else lose_response, refuse("INTERNAL")]
+    with proxied.feed("mailer", prefix="outbox/", initial=True) as feed:
+        wait_for(relay)
+    assert (sorted(mail.values()), proxied.get("sent"), len(errors)) == ([b"placed 1", b"placed 2"], b"2", 1)
+
+
+@pytest.mark.usefixtures("no_feeds")
+def test_a_copy_expires_with_its_original(recipes, db):
+    with db.feed("copier", prefix="sessions/") as feed:
+        db.put("sessions/gone", "", ttl=0.001)
+        db.put("sessions/permanent", "")
+        db.put("sessions/brief", "", ttl=3600)
+        wait_for(lambda: recipes.copy(db, feed) or db.get_entry("copies/sessions/brief"))
+    expiries = [[row.expire_at for row in db.scan(prefix)] for prefix in ("sessions/", "copies/")]
+    assert expiries[0] == expiries[1] == [db.get_entry("sessions/brief").expire_at, None]

@@ -265,12 +265,14 @@ class Client:
         end: Data | None = None,
         initial: bool = False,
         previous: bool = False,
+        separate: bool = False,
     ) -> Opening[Feed]:
         """Becomes the only consumer of a feed, a watch whose position the cluster keeps.
 
         Given a range, it creates a missing feed at the present. With `initial`, that begins with the current rows.
+        If another user has a feed with this name and range, it does so only with `separate`.
         """
-        request = ReadFeedRequest(name=name, initial=initial, previous=previous)
+        request = ReadFeedRequest(name=name, initial=initial, previous=previous, separate=separate)
         if (prefix, start, end) != (None, None, None):
             request.range.CopyFrom(Span.explicit(prefix, start, end).encode())
         return Opening(_feed.open_feed(self._session, request))

@@ -72,6 +72,10 @@ class FeedAcknowledgedError(FeedError):
     """The transaction did not commit, because its events are already acknowledged. Go on to the next ones."""
 
 
+class FeedOtherOwnerError(FeedError):
+    """The feed was not created, because another user has one with its name and range. See `separate`."""
+
+
 # By detail or by reason.
 _CLASSES: dict[str, type[DefiniteError]] = {
     "TXN_CONFLICT": ConflictError,
@@ -84,6 +88,7 @@ _CLASSES: dict[str, type[DefiniteError]] = {
     "FEED_BROKEN": FeedBrokenError,
     "FEED_TAKEN_OVER": FeedTakenOverError,
     "FEED_ACKNOWLEDGED": FeedAcknowledgedError,
+    "FEED_OTHER_OWNER": FeedOtherOwnerError,
 }
 
 

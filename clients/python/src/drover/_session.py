@@ -146,7 +146,7 @@ class Session:
             if self.pool.is_of_predecessor(write_id):
                 raise DefiniteError("WRONG_CLUSTER", "the write's cluster has been replaced; read its keys instead")
             if isinstance(request, kv.TxnCommitRequest):
-                return await self.commit(request)
+                return await self._commit_again(request)
             if isinstance(request, kv.SettleRequest):
                 request.sent_here = self.pool.has_made(write_id)
                 response = await self.call("Kv/Settle", request, kv.SettleResponse)
@@ -159,6 +159,15 @@ class Session:
             error = UnknownOutcomeError(cause.reason, f"{cause.message}; the original write may have applied")
         error.request = request
         raise error
+
+    async def _commit_again(self, request: kv.TxnCommitRequest) -> int | None:
+        try:
+            return await self.commit(request)
+        except DefiniteError as error:
+            # Only these hold for the earlier attempts too.
+            if error.reason in ("TXN_CONFLICT", "TXN_ABORTED"):
+                return None
+            raise
 
     def options(self, at: int) -> kv.Options:
         return kv.Options(read_ts=at, keyspace_id=self.keyspace_id)

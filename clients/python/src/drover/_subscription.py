@@ -189,8 +189,11 @@ class Subscription(ABC, Generic[M]):
         if (pause := min(self._reconnect_at, deadline) - time.monotonic()) > 0:
             await self._closed.wait(pause)
         self._reconnect_at = None
+        self._replace_stream(self._pool.leave(self._stream.node))
+
+    def _replace_stream(self, node: Node) -> None:
         self._held.clear()
-        self._stream = self._open_stream(self._pool.leave(self._stream.node))
+        self._stream = self._open_stream(node)
         self._failure, self._stalled_at = None, time.monotonic() + self._stall_timeout
         # A concurrent `close` may have seen only the old stream.
         if self._closed.is_set():

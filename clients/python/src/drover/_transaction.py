@@ -8,7 +8,7 @@ from itertools import takewhile
 from typing import TypeVar
 
 from ._buffer import Buffer, overlay
-from ._errors import ConflictError, DefiniteError, FeedAcknowledgedError, FeedError, SnapshotTooOldError
+from ._errors import ConflictError, DefiniteError, SnapshotTooOldError
 from ._reservation import Reservation
 from ._scan import Scan
 from ._session import Session
@@ -39,7 +39,7 @@ class Transaction:
     """
 
     commit_ts: int | None = None
-    """Set once the transaction has committed a write."""
+    """Set once the transaction has committed a write or an acknowledgement."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -48,9 +48,8 @@ class Transaction:
         self._buffer = Buffer()
         # Tokens by the name of their feed.
         self._feed_acks: dict[str, bytes] = {}
-        self._has_acknowledged = False
-        # Set if it has certainly not committed, unless its only feed was the cause.
-        self._has_failed = False
+        # Set once its block has raised, or its commit has returned or raised.
+        self._is_finished = False
         self._read_keys: set[bytes] = set()
         self._read_spans: list[Span] = []
         # For a scan's range and direction, what is left after the leading rows that this transaction has deleted.
@@ -214,10 +213,6 @@ class Transaction:
             except (ConflictError, SnapshotTooOldError) as error:
                 self._conflict = error
                 raise
-            except FeedAcknowledgedError:
-                self._has_acknowledged = True
-                raise
-            self._has_acknowledged = True
 
     def _footprint(self) -> list[Span]:
         """Spans that cover the reads and writes."""
@@ -236,15 +231,11 @@ class Committing:
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self._txn._ended = True
-        if kind is not None:
-            self._txn._has_failed = True
-            return
         try:
-            await self._txn._commit()
-        except DefiniteError as error:
-            # The error does not say which of several feeds it is about.
-            self._txn._has_failed = not isinstance(error, FeedError) or len(self._txn._feed_acks) > 1
-            raise
+            if kind is None:
+                await self._txn._commit()
+        finally:
+            self._txn._is_finished = True
 
 
 async def run(session: Session, work: Callable[[Transaction], Awaitable[T]]) -> T:

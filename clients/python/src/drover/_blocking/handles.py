@@ -1,6 +1,8 @@
 """The blocking forms of what a client returns."""
 
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from .. import _feed, _lock, _transaction, _watch
@@ -34,7 +36,7 @@ class Transaction(Wrapper[_transaction.Transaction]):
 
     @property
     def commit_ts(self) -> int | None:
-        """Set once the transaction has committed a write."""
+        """Set once the transaction has committed a write or an acknowledgement."""
         return self._core.commit_ts
 
 
@@ -96,10 +98,27 @@ class Feed(_Subscription[_feed.Feed]):
         """Every change up to this timestamp has been returned. Zero until all initial rows have been."""
         return self._core.resolved_ts
 
+    @contextmanager
+    def batch(self, timeout: Duration | None = None) -> Iterator[list[Event]]:
+        """Gives a `with` block the events of one `poll`. If the block raises, the unacknowledged events come again.
+
+        Otherwise they are acknowledged when it ends, unless it has left that to a transaction with `ack(txn)`.
+        """
+        batch = self._core.batch(timeout)
+        with self._reading:
+            events = run(batch.__aenter__())
+        try:
+            yield events
+        except BaseException as error:
+            run(batch.__aexit__(type(error)))
+            raise
+        run(batch.__aexit__(None))
+
     def ack(self, txn: Transaction | None = None) -> None:
         """Acknowledges the events returned so far, so that no consumer gets them again.
 
-        With `txn`, it does so if and only if that commits. After iterating, it covers only whole batches.
+        With `txn`, it does so if and only if that commits. After iterating, it covers only whole batches. If it fails
+        or has an unknown outcome, the next read continues after the last acknowledgement that took effect.
         """
         run(self._core.ack(None if txn is None else txn._core))
 
