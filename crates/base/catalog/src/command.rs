@@ -381,6 +381,7 @@ impl CatalogCommandKind {
             Self::History(_) => Some(features::HISTORY_IDS),
             Self::Standby(command) => Some(command.since()),
             Self::StopWrites(_) => Some(features::STOP_WRITES),
+            Self::Keyspace(KeyspaceCommand::If { .. }) => Some(features::KEYSPACE_EXPECTATIONS),
             Self::Bootstrap(_)
             | Self::Found { .. }
             | Self::SplitRange { .. }

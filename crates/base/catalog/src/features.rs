@@ -36,3 +36,5 @@ pub const FEW_GROUPS: Version = V0_8;
 pub const FEEDS: Version = V0_8;
 /// Deleting a user breaks its feeds. Release 0.8 deletes them, and would apply the same entry differently.
 pub const FEEDS_OUTLIVE_USERS: Version = Version::new(0, 9);
+/// A command on a keyspace can name the id and the state that it [expects](crate::keyspace::Expected).
+pub const KEYSPACE_EXPECTATIONS: Version = Version::new(0, 9);

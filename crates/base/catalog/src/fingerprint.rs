@@ -155,6 +155,10 @@ impl Canonical {
             KeyspaceCommand::Drop { name } => self.named([4], name),
             KeyspaceCommand::SetPolicy { adopt } => self.numbers([5, (*adopt).into()]),
             KeyspaceCommand::Served(command) => self.served(command),
+            KeyspaceCommand::If { expected, command } => {
+                let state = expected.state.as_deref().unwrap_or_default();
+                self.named([11, expected.id.map_or(u64::MAX, u64::from)], state).keyspace(command)
+            }
             // Their replies are not recorded.
             KeyspaceCommand::DrawMarker { .. }
             | KeyspaceCommand::MarkerReserved { .. }

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
 
-use crate::{Client, Keyspace, KeyspacesStatus};
+use crate::{Client, Keyspace, KeyspaceState, KeyspacesStatus};
+
+/// The cluster version from which every node checks what a drop expects.
+const EXPECTATIONS_VERSION: (u32, u32) = (0, 9);
 
 /// Options for [`Client::create_keyspace`]. The default creates an empty keyspace.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -120,8 +123,41 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` during an adoption, or while its prefix is forwarded. Unknown if a response was lost.
     pub async fn drop_keyspace(&self, name: &str, actor: &str) -> Result<Keyspace, Error> {
+        self.send_drop(name, None, KeyspaceState::Unspecified, actor).await
+    }
+
+    /// Like [`Client::drop_keyspace`], but only if the keyspace still has the id and the state of `seen`. So the drop of
+    /// an alias cannot delete keys, even if an adoption finishes meanwhile.
+    ///
+    /// # Errors
+    /// Also `FAILED_PRECONDITION` if the keyspace has changed, or if the cluster version is below 0.9.
+    pub async fn drop_keyspace_if_unchanged(&self, seen: &Keyspace, actor: &str) -> Result<Keyspace, Error> {
+        // A node of an earlier release would ignore the expectation, and drop the keyspace.
+        let version = self.cluster_version(actor).await.map_err(Error::for_read)?;
+        if version.is_none_or(|version| (version.major, version.minor) < EXPECTATIONS_VERSION) {
+            let message = "a drop that checks the keyspace's state requires cluster version 0.9; nothing was changed; \
+                           finish the upgrade, or drop it without that check";
+            return Err(Error::definite(Reason::FailedPrecondition, message));
+        }
+        self.send_drop(&seen.name, Some(seen.id), seen.state(), actor).await
+    }
+
+    async fn send_drop(
+        &self,
+        name: &str,
+        expected_id: Option<u32>,
+        expected_state: KeyspaceState,
+        actor: &str,
+    ) -> Result<Keyspace, Error> {
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
-            let request = v1::DropKeyspaceRequest { name: name.to_owned(), request_id, actor, timeout_ms };
+            let request = v1::DropKeyspaceRequest {
+                name: name.to_owned(),
+                request_id,
+                actor,
+                timeout_ms,
+                expected_id,
+                expected_state: expected_state.into(),
+            };
             node.keyspaces().drop(request).await
         });
         call.await

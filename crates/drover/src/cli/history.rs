@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::compat::time_of;
 use super::key_names::KeyNames;
 use super::notation::parse_time;
-use super::{Exit, Global, Output, notice, objects};
+use super::{Exit, Global, Output, UsageError, notice, objects};
 
 /// How often in a row garbage collection may overtake the read.
 const ATTEMPTS: usize = 5;
@@ -33,6 +33,10 @@ pub async fn run(global: &Global, key: Bytes, args: Args, output: &mut Output) -
     let client = global.connect().await?;
     let (now, names) = (client.now().await?, KeyNames::fetch(&client).await?);
     let may_be_object = args.item.is_some() || (names.is_served() && !args.raw);
+    // A Redis key may have an empty name, but a row may not.
+    if key.is_empty() && !may_be_object {
+        return Err(UsageError("the key is empty; keys have at least 1 byte".to_owned()).into());
+    }
     let looks_stored = key.starts_with(&[0]) || names.protocol.decode(&key).is_some();
     let (is_key, limit, at) = (args.item.is_none(), args.limit, args.at.map_or(now, |at| at.min(now)));
     let mut history = History { global, client, key, now, at, limit, printed: 0, output };

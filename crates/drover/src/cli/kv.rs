@@ -314,7 +314,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             print_count(global, output, rows)
         }
         Command::DeleteRange(args) => delete_range::run(global, args, output).await,
-        Command::History { key, args } => history::run(global, notation.parse_key(&key)?, args, output).await,
+        Command::History { key, args } => history::run(global, notation.parse(&key)?, args, output).await,
         Command::Watch(args) => watch::run(global, args, output).await,
         Command::Settle(args) => {
             let key = notation.parse_key(&args.key)?;

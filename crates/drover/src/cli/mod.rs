@@ -56,6 +56,7 @@ mod objects;
 mod output;
 mod pace;
 mod progress;
+mod prompt;
 mod records;
 mod recover;
 mod redis;

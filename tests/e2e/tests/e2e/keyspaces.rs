@@ -6,6 +6,7 @@ use drover_client::{Client, Edit, Error, Interval, KeyspaceState, Reason};
 use drover_guards::{CrashPoint, Place};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
+use drover_testkit::terminal::Terminal;
 use drover_testkit::wait::eventually;
 use futures::future::try_join_all;
 use serde_json::json;
@@ -125,4 +126,34 @@ async fn isolate_and_drop(cluster: &Cluster, old: &Client, cli: &Cli) {
     assert_eq!(app.get("count").await.unwrap_err().reason, Reason::FailedPrecondition);
     assert_eq!(run(cli, "scan --keyspace app").await, "");
     assert_eq!(new.increment("count", 1).await.unwrap(), -1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_drop_is_refused_if_the_keyspace_has_changed_since_its_prompt() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    let cli = Cli::of(&cluster);
+    cluster_version(&cluster.client().await.unwrap().with_deadline(TIMEOUT), OWN_VERSION).await;
+    run(&cli, "put app/k v").await;
+    run(&cli, "keyspace create app --from-prefix app/").await;
+    let prompt = |effect: &str| {
+        let mut terminal = Terminal::start(cli.command("keyspace drop app --timeout 1m").into_std()).unwrap();
+        let screen = terminal.wait_for("[y/N]", TIMEOUT).unwrap();
+        assert!(screen.contains(effect), "{screen}");
+        terminal
+    };
+    let answer = |mut terminal: Terminal, keys: &str, code: i32, part: &str| {
+        terminal.press(keys).unwrap();
+        let (status, screen) = terminal.end().unwrap();
+        assert!(status.code() == Some(code) && screen.contains(part), "{status}: {screen}");
+    };
+
+    let of_alias = prompt("stay in default");
+    run(&cli, "keyspace adopt app --wait --max-pause 60s").await;
+    run(&cli, "keyspace legacy app refuse").await;
+    answer(of_alias, "y\n", 4, "its state is complete, not alias");
+    cli.refused("keyspace drop app --yes --expect-state alias", "FAILED_PRECONDITION").await;
+    answer(prompt("deletes all keys"), "\n", 1, "nothing was changed");
+    assert_eq!(run(&cli, "get k --keyspace app").await.trim(), "v");
+    answer(prompt("deletes all keys"), "y\n", 0, "app: drop");
 }

@@ -21,6 +21,11 @@ impl Evaluator<'_> {
     pub(super) fn keyspace(&self, command: &KeyspaceCommand) -> Result<Decision, CatalogRefusal> {
         let mut registry = self.contents.keyspaces.registry();
         let mut plan = match command {
+            KeyspaceCommand::If { expected, command } => {
+                let record = self.named_keyspace(command.conditional_name().expect("the command was checked"))?;
+                expected.compare(&record.keyspace).or_else(refuse)?;
+                return self.keyspace(command);
+            }
             KeyspaceCommand::Create { name, prefix, adopt } => {
                 self.create_keyspace(registry, name, prefix.as_ref(), *adopt)?
             }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_types::{CatalogVersion, Marker, Step, Timestamp};
 
-use super::{CopyCursor, ServedCommand};
+use super::{CopyCursor, Expected, ServedCommand};
 
 /// Maximum length of [`super::Tries::last_error`].
 pub const MAX_ERROR_BYTES: usize = 512;
@@ -38,6 +38,8 @@ pub enum KeyspaceCommand {
     CompleteBootstrap,
     /// Changes a served keyspace.
     Served(ServedCommand),
+    /// Runs an adoption, a drop, a detach or a `SetLegacy`, unless its keyspace differs from `expected`.
+    If { expected: Expected, command: Box<KeyspaceCommand> },
 }
 
 /// The result of a [`super::DriverStep`].
@@ -70,6 +72,23 @@ pub enum KeyspaceEvent {
 }
 
 impl KeyspaceCommand {
+    /// Adds a precondition, unless `expected` is empty.
+    #[must_use]
+    pub fn expecting(self, expected: Expected) -> Self {
+        if expected == Expected::default() { self } else { Self::If { expected, command: Box::new(self) } }
+    }
+
+    /// The keyspace of a command that can have a precondition.
+    pub(crate) fn conditional_name(&self) -> Option<&str> {
+        match self {
+            Self::Adopt { name, .. }
+            | Self::SetLegacy { name, .. }
+            | Self::Drop { name }
+            | Self::Served(ServedCommand::Detach { name }) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Whether the driver sends the command. It observes the catalog instead of relying on replies.
     pub(crate) fn is_internal(&self) -> bool {
         if let Self::Served(command) = self {
@@ -82,6 +101,7 @@ impl KeyspaceCommand {
                 | Self::SetLegacy { .. }
                 | Self::Drop { .. }
                 | Self::SetPolicy { .. }
+                | Self::If { .. }
         )
     }
 
@@ -101,6 +121,10 @@ impl KeyspaceCommand {
                 Err(format!("the error has {} bytes; at most {MAX_ERROR_BYTES} are allowed", error.len()))
             }
             Self::Served(command) => command.check(),
+            Self::If { command, .. } if command.conditional_name().is_none() => {
+                Err("this command cannot expect a state".to_owned())
+            }
+            Self::If { expected, command } => expected.check().and(command.check()),
             Self::SetPolicy { .. } | Self::Advance { .. } | Self::Tried { .. } | Self::CompleteBootstrap => Ok(()),
         }
     }

@@ -16,6 +16,7 @@
 //! - A [`Served`] keyspace has no prefix, and keeps its protocol. Its revisions never repeat, even after a drop.
 
 mod command;
+mod expected;
 mod freed;
 mod map;
 mod quota;
@@ -31,6 +32,7 @@ use drover_guards::{self as guards, Guard};
 use drover_types::{CatalogVersion, Step, Timestamp};
 
 pub use self::command::{KeyspaceCommand, KeyspaceEvent, MAX_ERROR_BYTES, check_name};
+pub use self::expected::Expected;
 pub use self::freed::FreedPrefix;
 pub use self::map::{Keyspace, KeyspaceState, Keyspaces};
 pub use self::quota::Quota;

@@ -1,9 +1,10 @@
 //! `drover keyspace`: named sets of keys, the adoption of a prefix into one, and who writes a served one.
 //!
 //! A command records its change in the catalog, and the cluster then copies or deletes the keys in the background.
-//! Waiting only polls, so interrupting it stops no work. `create` and `adopt` are safe to repeat, and `drop` sends
-//! nothing without `--yes`.
+//! Waiting only polls, so interrupting it stops no work. `create` and `adopt` are safe to repeat, and `drop` asks
+//! first.
 
+mod drop;
 mod report;
 
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use drover_client::{AdoptOptions, AttachOptions, Client, Keyspace, KeyspaceOptio
 use super::notation::parse_period;
 use super::retry::may_pass;
 use super::scope::parse_name;
-use super::{Exit, Global, Output, Settle, UsageError, change, notice};
+use super::{Exit, Global, Output, Settle, change, notice};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between lines of progress within one state.
@@ -111,14 +112,7 @@ pub enum Command {
         name: Option<String>,
     },
     /// Delete a keyspace and its keys; of an alias, only the name
-    Drop {
-        /// The keyspace
-        #[arg(value_parser = parse_name)]
-        name: String,
-        /// Confirm the deletion
-        #[arg(long)]
-        yes: bool,
-    },
+    Drop(drop::Args),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -181,23 +175,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::List => report::list(global, output, &connect.await?.keyspaces(true).await?.keyspaces)?,
         Command::Status { name: None } => report::status(global, output, &connect.await?.keyspaces(true).await?)?,
         Command::Status { name: Some(name) } => show(connect.await?.keyspace_status(&name, true).await?)?,
-        Command::Drop { name, yes: false } => {
-            let effect = "deletes its keys for good, unless it is an alias";
-            return Err(UsageError(format!("dropping {name} {effect}; nothing was sent; confirm with --yes")).into());
-        }
-        Command::Drop { name, yes: true } => {
-            let client = connect.await?;
-            let dropping = change(check, client.drop_keyspace(&name, actor)).await?;
-            let is_gone = tokio::time::timeout(global.timeout, gone(&client, dropping.id)).await.is_ok();
-            report::dropped(global, output, &name, is_gone)?;
-            if dropping.served.is_some() && !global.json {
-                output.line(&format!("a node that serves {name} creates it again, empty and without grants"))?;
-            }
-            if !dropping.prefix.is_empty() && !global.json {
-                let fate = if dropping.switch_ts == 0 { "keeps its keys" } else { "becomes empty and writable again" };
-                output.line(&format!("the prefix {} of default {fate}", global.notation().format(&dropping.prefix)))?;
-            }
-        }
+        Command::Drop(args) => return drop::run(global, args, output).await,
     }
     Ok(Exit::Done)
 }
@@ -233,11 +211,4 @@ async fn follow(global: &Global, client: &Client, mut shown: Keyspace, output: &
         shown_at = Instant::now();
     }
     Ok(())
-}
-
-/// Waits until a dropped keyspace's name is free.
-async fn gone(client: &Client, id: u32) {
-    while !client.keyspaces(false).await.is_ok_and(|status| status.keyspaces.iter().all(|other| other.id != id)) {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
 }

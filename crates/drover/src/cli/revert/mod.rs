@@ -7,7 +7,6 @@ mod outcomes;
 mod plan;
 mod served;
 
-use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -23,6 +22,7 @@ use super::interrupt::unless_interrupted;
 use super::key_names::KeyNames;
 use super::notation::{RangeArgs, YEAR_2001_MS, parse_period, parse_time};
 use super::progress::redrawing;
+use super::prompt::{ask, can_ask};
 use super::{Exit, Global, Output, UsageError, notice, objects, scope, tally};
 
 /// The lease until the first write, which is all that a killed preview leaves behind.
@@ -125,7 +125,8 @@ impl Args {
         }
     }
 
-    fn check_native(&self) -> Result<(), UsageError> {
+    fn check_native(&self, global: &Global) -> Result<(), UsageError> {
+        self.key.as_ref().map(|key| global.notation().parse_key(key)).transpose()?;
         let why = if self.from_keyspace.is_some() || self.rename.is_some() {
             "--from-keyspace and --as need a served keyspace; nothing was changed; to take native keys from a backup, use \
              `drover restore REPO --missing-only` with the range"
@@ -139,7 +140,8 @@ impl Args {
 
     fn interval(&self, global: &Global) -> Result<Interval, UsageError> {
         if let Some(key) = &self.key {
-            return global.notation().parse_key(key).map(Interval::point);
+            // A Redis key may have an empty name.
+            return global.notation().parse(key).map(Interval::point);
         }
         let interval = self.range.interval(global.notation())?;
         // An empty bound may come from an unset variable in a script.
@@ -171,24 +173,8 @@ pub fn command(global: &Global, interval: &Interval, rest: &str) -> String {
     format!("drover revert{range} {rest}{yes}{keyspace} --endpoints {endpoints}{flags}")
 }
 
-fn can_ask() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
-
 fn quoted(name: &str, key: &Bytes) -> String {
     format!(" --{name}='{}'", drover_types::escape(key).replace('\'', r"\x27").replace('*', r"\x2a"))
-}
-
-/// Returns an exit code if the user declines.
-async fn ask(preview: Vec<String>) -> Result<Option<Exit>> {
-    preview.iter().for_each(|line| notice(line));
-    write!(std::io::stderr(), "Continue? [y/N] ")?;
-    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?.transpose()?;
-    if answer.is_some_and(|answer| matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")) {
-        return Ok(None);
-    }
-    notice("nothing was changed");
-    Ok(Some(Exit::No))
 }
 
 fn hold_name(id: Timestamp) -> String {
@@ -251,7 +237,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> Result<Exi
     if names.is_served() {
         return served::run(global, args, (client, names.protocol), interval, output).await;
     }
-    args.check_native()?;
+    args.check_native(global)?;
     let now = client.now().await?;
     let [to, until] = [args.to, args.until].map(|moment| moment.map_or(now, |moment| moment.resolve(now)));
     let existing = if args.missing_only { Existing::Keep } else { Existing::Overwrite };

@@ -1,22 +1,28 @@
-// The buttons and dialogs that change keyspaces.
+// The buttons and dialogs that change keyspaces. A dialog describes the keyspace as it was when it opened, so a destructive
+// or final request names that keyspace's id and state, and the cluster refuses it if either has changed.
 
 import { ApiError, get, idempotencyKey, post } from "../app/api.js";
 import { keyspaces, session } from "../app/data.js";
-import { h } from "../app/dom.js";
+import { h, set } from "../app/dom.js";
 import { readable, typedKey } from "../app/keys.js";
 import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
-import { field, limitFields, readForm, readLimits } from "./widgets.js";
+import { field, limitFields, notice, readForm, readLimits } from "./widgets.js";
 
 /**
  * @typedef {object} Change
  * @property {string} title
  * @property {string} effect
  * @property {string} path
+ * @property {Keyspace} [expects] The request applies only to this keyspace, in this state.
+ * @property {(entered: Partial<Entered>) => string | false} [warning] Nothing is entered until the first edit.
  * @property {Child} [fields]
  * @property {(entered: Entered) => object} [body]
  * @property {(entered: Entered) => Promise<void>} [check] Throws if the change would have no effect.
  * @property {boolean} [isDestructive]
  */
+
+const ADOPTION = "The keys move into the keyspace while clients use them.";
+const ADOPTION_IS_FINAL = "An adoption cannot be cancelled or undone.";
 
 /** @param {boolean} adopts The policy. */
 export function createButton(adopts) {
@@ -34,6 +40,7 @@ export function createButton(adopts) {
       h("label.whole", {}, "Keys of the prefix", h("select", { name: "adopt" }, options)),
     ],
     body: ({ name, prefix, adopt }) => (prefix ? { name, prefix: typedKey(prefix), adopt: Boolean(adopt) } : { name }),
+    warning: ({ adopt }) => Boolean(adopt ?? adopts) && `${ADOPTION} ${ADOPTION_IS_FINAL}`,
     check: checkIsNew,
   });
 }
@@ -53,6 +60,7 @@ export function policyButton(adopts) {
     title: adopts ? "Create aliases by default" : "Adopt prefixes by default",
     effect: "The policy applies to keyspaces that are created from a prefix. Existing ones stay as they are.",
     path: "/v1/keyspace-policy",
+    warning: () => !adopts && ADOPTION_IS_FINAL,
     body: () => ({ adopt: !adopts }),
   });
 }
@@ -67,18 +75,22 @@ export function keyspaceButtons(keyspace) {
     !isComplete && adoptButton(keyspace),
     session.value?.may_administer && [
       isComplete && legacy && legacyButton(keyspace),
-      served && served.state !== "importing" && attachButton(keyspace.name, served.protocol, isAttached),
+      served && served.state !== "importing" && attachButton(keyspace, served.protocol, isAttached),
       (state === "alias" || (isComplete && !isAttached && legacy !== "forward")) && dropButton(keyspace),
     ],
   ];
 }
 
 /** @param {Keyspace} keyspace */
-function adoptButton({ name, state }) {
+function adoptButton(keyspace) {
+  const { name, state } = keyspace;
   const [verb, placeholder] = state === "alias" ? ["Adopt", "default"] : ["Adjust", "unchanged"];
   return changeButton(verb, {
     title: `${verb} ${name}`,
-    effect: "The keys move into the keyspace while clients use them. An adoption cannot be cancelled.",
+    effect: ADOPTION,
+    warning: () => ADOPTION_IS_FINAL,
+    // The limits of a running adoption suit all of its states.
+    expects: state === "alias" ? keyspace : undefined,
     path: `/v1/keyspaces/${name}/adopt`,
     fields: limitFields("Maximum pause (ms)", placeholder),
     body: readLimits,
@@ -86,19 +98,22 @@ function adoptButton({ name, state }) {
 }
 
 /** @param {Keyspace} keyspace */
-function legacyButton({ name, prefix, legacy }) {
+function legacyButton(keyspace) {
+  const { name, prefix, legacy } = keyspace;
   const [verb, outcome] = legacy === "forward" ? ["Refuse", "fail"] : ["Forward", "reach the keyspace"];
   return changeButton(`${verb} prefix`, {
     title: `${verb} the prefix of ${name}`,
     effect: `Requests for ${readable(prefix ?? "")} in default will ${outcome}. The next backup of default must be a full one.`,
     path: `/v1/keyspaces/${name}/legacy`,
+    expects: keyspace,
     body: () => ({ legacy: verb.toLowerCase() }),
     isDestructive: legacy === "forward",
   });
 }
 
-/** @param {string} name @param {string} protocol @param {boolean} isAttached */
-function attachButton(name, protocol, isAttached) {
+/** @param {Keyspace} keyspace @param {string} protocol @param {boolean} isAttached */
+function attachButton(keyspace, protocol, isAttached) {
+  const { name } = keyspace;
   const verb = isAttached ? "Detach" : "Attach";
   return changeButton(verb, {
     title: `${verb} ${name}`,
@@ -106,12 +121,14 @@ function attachButton(name, protocol, isAttached) {
       ? `All requests of ${protocol} clients will fail. Native clients may then write the keyspace or drop it.`
       : `The keyspace will serve ${protocol} clients, and refuse native writes.`,
     path: `/v1/keyspaces/${name}/${verb.toLowerCase()}`,
+    expects: isAttached ? keyspace : undefined,
     isDestructive: isAttached,
   });
 }
 
 /** @param {Keyspace} keyspace */
-function dropButton({ name, state }) {
+function dropButton(keyspace) {
+  const { name, state } = keyspace;
   return changeButton("Drop", {
     title: `Drop ${name}`,
     effect:
@@ -119,15 +136,17 @@ function dropButton({ name, state }) {
         ? "This deletes the name and its grants. The keys stay in default."
         : "This deletes all of its keys, their history and its grants. Only a backup can bring them back.",
     path: `/v1/keyspaces/${name}/drop`,
+    expects: keyspace,
     fields: field("Type the name to confirm", { required: true, pattern: name }),
     isDestructive: true,
   });
 }
 
 /** @param {string} label @param {Change} change */
-function changeButton(label, { title, effect, path, fields, body, check, isDestructive }) {
+function changeButton(label, { title, effect, path, expects, warning, fields, body, check, isDestructive }) {
+  const condition = expects ? `?expect_id=${expects.keyspace_id}&expect_state=${expects.state}` : "";
   const onclick = () => {
-    const action = { busy: false, key: idempotencyKey(), isChecked: false };
+    const action = { busy: false, key: idempotencyKey(), isChecked: false, entered: {} };
     const onsubmit = (/** @type {Event & {target: HTMLFormElement}} */ event) => {
       event.preventDefault();
       attempt(action, async () => {
@@ -135,16 +154,27 @@ function changeButton(label, { title, effect, path, fields, body, check, isDestr
         // After a lost response, the check would find the effect of the first attempt.
         if (!action.isChecked) await check?.(entered);
         action.isChecked = true;
-        await post(path, body?.(entered), action.key);
+        await post(path + condition, body?.(entered), action.key);
         closeDialog();
         keyspaces.expire();
       });
     };
     // An edited form is another request.
-    const oninput = () => Object.assign(action, { key: idempotencyKey(), isChecked: false });
+    const oninput = (/** @type {{currentTarget: HTMLFormElement}} */ { currentTarget }) =>
+      set(action, { key: idempotencyKey(), isChecked: false, entered: readForm(currentTarget) });
     const confirm = h("button.primary", { class: isDestructive && "bad" }, title);
     const content = [h("p.muted", {}, effect), fields && h("div.fields", {}, fields)];
-    openDialog(title, () => h("form", { onsubmit, oninput }, content, dialogFooter(action, confirm)), action);
+    const draw = () => {
+      const caution = warning?.(action.entered);
+      return h(
+        "form",
+        { onsubmit, oninput },
+        content,
+        caution && notice("warn", caution),
+        dialogFooter(action, confirm),
+      );
+    };
+    openDialog(title, draw, action);
   };
   return session.value?.may_operate && h("button", { onclick }, `${label}…`);
 }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::keyspace::KeyspaceState::{self, *};
-use crate::keyspace::{KeyspaceCommand as Command, KeyspaceEvent as Event, KeyspaceRecord};
+use crate::keyspace::{Expected, KeyspaceCommand as Command, KeyspaceEvent as Event, KeyspaceRecord};
 
 const SWITCH: Event = Event::Switch { at: Timestamp::MAX, is_empty: false };
 /// Every event of an adoption, in order.
@@ -259,4 +259,45 @@ proptest! {
             prop_assert_eq!(world.catalog.deltas_since(before.version()).is_none(), changed);
         }
     }
+}
+
+fn expected(id: u32, state: &str) -> Expected {
+    Expected { id: Some(id), state: Some(state.to_owned()) }
+}
+
+#[test]
+fn the_drop_of_an_alias_is_refused_once_the_alias_has_been_adopted() {
+    let mut world = reserved([create("app", "app/", Some(false)), adopt("app", None)]);
+    world.drive_keyspace(1, &ADOPTION);
+    world.keyspace(legacy("app", true)).unwrap();
+    let refusal = world.keyspace(remove("app").expecting(expected(1, "alias"))).unwrap_err().to_string();
+    assert!(refusal.contains("its state is complete, not alias"), "{refusal}");
+    assert_eq!(world.keyspace_state(1), Complete);
+
+    world.keyspace(remove("app").expecting(expected(1, "complete"))).unwrap();
+    assert_eq!(world.keyspace_state(1), Dropping);
+}
+
+#[test]
+fn a_command_is_refused_for_another_keyspace_of_the_expected_name() {
+    let mut world = reserved([create("app", "a/", Some(false)), remove("app"), create("app", "b/", Some(false))]);
+    for command in [remove("app"), adopt("app", None), legacy("app", false)] {
+        let refusal = world.keyspace(command.expecting(expected(1, "alias"))).unwrap_err().to_string();
+        assert!(refusal.contains("belongs to keyspace 2, not 1"), "{refusal}");
+    }
+    assert_eq!(world.keyspace_state(2), Alias);
+}
+
+#[test]
+fn an_expectation_needs_a_known_state_a_named_keyspace_and_cluster_version_0_9() {
+    let mut world = reserved([plain("app")]);
+    let valid = remove("app").expecting(expected(1, "complete"));
+    for command in [
+        remove("app").expecting(expected(1, "done")),
+        plain("app").expecting(expected(1, "complete")),
+        valid.clone().expecting(expected(1, "complete")),
+    ] {
+        assert!(matches!(world.keyspace(command), Err(CatalogRefusal::BadCommand { .. })));
+    }
+    World::at_version(Version::new(0, 8)).assert_too_new(Kind::Keyspace(valid));
 }

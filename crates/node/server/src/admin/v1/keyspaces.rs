@@ -2,14 +2,14 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use drover_catalog::keyspace::{KeyspaceCommand, ServedCommand};
+use drover_catalog::keyspace::{Expected, KeyspaceCommand, ServedCommand};
 use drover_report::json::{Key, Keyspace, Keyspaces, Legacy};
 use drover_types::Reason;
 use drover_wire::proto::v1;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{InBody, InPath};
+use super::fields::{InBody, InPath, InQuery};
 use super::moves::{Rate, Whole};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
@@ -20,6 +20,23 @@ use crate::services::keyspaces::change::Change;
 pub struct KeyspacePath {
     #[param(example = "orders")]
     name: String,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub struct ExpectQuery {
+    /// Refuse the change unless the keyspace has this `keyspace_id`. Requires cluster version 0.9.
+    expect_id: Option<u32>,
+    /// Refuse the change unless the keyspace has this `state`. Requires cluster version 0.9.
+    #[param(pattern = "^(alias|switching|copying|complete|dropping)$")]
+    expect_state: Option<String>,
+}
+
+impl From<ExpectQuery> for Expected {
+    fn from(query: ExpectQuery) -> Self {
+        Self { id: query.expect_id, state: query.expect_state }
+    }
 }
 
 /// List the keyspaces with their sizes and adoptions
@@ -96,18 +113,24 @@ pub struct AdoptKeyspace {
 #[utoipa::path(
     post,
     path = "/v1/keyspaces/{name}/adopt",
-    params(KeyspacePath),
+    params(KeyspacePath, ExpectQuery),
     request_body = Option<AdoptKeyspace>,
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn adopt_keyspace(call: Call, path: InPath<KeyspacePath>, body: InBody<AdoptKeyspace>) -> Reply<Keyspace> {
+pub async fn adopt_keyspace(
+    call: Call,
+    path: InPath<KeyspacePath>,
+    query: InQuery<ExpectQuery>,
+    body: InBody<AdoptKeyspace>,
+) -> Reply<Keyspace> {
     let AdoptKeyspace { max_pause_ms, max_bytes_per_second } = body?.0;
     let pause = max_pause_ms.map(|ms| u32::try_from(ms.0).map_err(|_| ApiError::invalid("max_pause_ms is too large")));
     let rate = max_bytes_per_second
         .map(|rate| rate.0.parse().map_err(|_| ApiError::invalid("max_bytes_per_second is too large")));
     let name = path?.0.name;
     let (max_pause_ms, max_bytes_per_second) = (pause.transpose()?.map(u64::from), rate.transpose()?);
-    change(&call, name.clone(), KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second }).await
+    let adopt = KeyspaceCommand::Adopt { name: name.clone(), max_pause_ms, max_bytes_per_second };
+    change(&call, name, adopt.expecting(query?.0.into())).await
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -120,25 +143,31 @@ pub struct SetLegacy {
 #[utoipa::path(
     post,
     path = "/v1/keyspaces/{name}/legacy",
-    params(KeyspacePath),
+    params(KeyspacePath, ExpectQuery),
     request_body = SetLegacy,
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn set_keyspace_legacy(call: Call, path: InPath<KeyspacePath>, body: InBody<SetLegacy>) -> Reply<Keyspace> {
+pub async fn set_keyspace_legacy(
+    call: Call,
+    path: InPath<KeyspacePath>,
+    query: InQuery<ExpectQuery>,
+    body: InBody<SetLegacy>,
+) -> Reply<Keyspace> {
     let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
-    change(&call, name.clone(), KeyspaceCommand::SetLegacy { name, refuse }).await
+    change(&call, name.clone(), KeyspaceCommand::SetLegacy { name, refuse }.expecting(query?.0.into())).await
 }
 
 /// Close a served keyspace to its protocol's clients; needs the role `admin`
 #[utoipa::path(
     post,
     path = "/v1/keyspaces/{name}/detach",
-    params(KeyspacePath),
+    params(KeyspacePath, ExpectQuery),
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn detach_keyspace(call: Call, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+pub async fn detach_keyspace(call: Call, path: InPath<KeyspacePath>, query: InQuery<ExpectQuery>) -> Reply<Keyspace> {
     let name = path?.0.name;
-    change(&call, name.clone(), KeyspaceCommand::Served(ServedCommand::Detach { name })).await
+    let detach = KeyspaceCommand::Served(ServedCommand::Detach { name: name.clone() });
+    change(&call, name, detach.expecting(query?.0.into())).await
 }
 
 /// Open a served keyspace to its protocol's clients; needs the role `admin`
@@ -201,12 +230,12 @@ pub async fn set_keyspace_quota(call: Call, path: InPath<KeyspacePath>, body: In
 #[utoipa::path(
     post,
     path = "/v1/keyspaces/{name}/drop",
-    params(KeyspacePath),
+    params(KeyspacePath, ExpectQuery),
     responses((status = OK, body = Keyspace)),
 )]
-pub async fn drop_keyspace(call: Call, path: InPath<KeyspacePath>) -> Reply<Keyspace> {
+pub async fn drop_keyspace(call: Call, path: InPath<KeyspacePath>, query: InQuery<ExpectQuery>) -> Reply<Keyspace> {
     let name = path?.0.name;
-    change(&call, name.clone(), KeyspaceCommand::Drop { name }).await
+    change(&call, name.clone(), KeyspaceCommand::Drop { name }.expecting(query?.0.into())).await
 }
 
 #[derive(Deserialize, ToSchema)]

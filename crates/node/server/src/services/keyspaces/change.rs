@@ -1,9 +1,11 @@
 //! Converts requests to catalog commands. The coordinator fills in their timestamps.
 
 use bytes::Bytes;
-use drover_catalog::keyspace::{KeyspaceCommand, ServedCommand};
+use drover_catalog::keyspace::{Expected, KeyspaceCommand, ServedCommand};
+use drover_report::json::variant;
 use drover_types::Timestamp;
 use drover_wire::proto::v1;
+use drover_wire::proto::v1::keyspace::State;
 
 pub struct Change {
     pub request_id: Bytes,
@@ -42,7 +44,14 @@ impl From<v1::SetKeyspaceLegacyRequest> for Change {
 
 impl From<v1::DropKeyspaceRequest> for Change {
     fn from(request: v1::DropKeyspaceRequest) -> Self {
-        let command = KeyspaceCommand::Drop { name: request.name };
+        let state = match State::try_from(request.expected_state) {
+            Ok(State::Unspecified) => None,
+            Ok(state) => Some(variant(state.as_str_name())),
+            // The catalog refuses a state that it does not know.
+            Err(_) => Some(request.expected_state.to_string()),
+        };
+        let command =
+            KeyspaceCommand::Drop { name: request.name }.expecting(Expected { id: request.expected_id, state });
         Self { request_id: request.request_id, actor: request.actor, command }
     }
 }

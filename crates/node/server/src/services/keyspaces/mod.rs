@@ -48,9 +48,13 @@ impl KeyspacesService {
     }
 
     pub async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
-        let sets_quota = matches!(change.command, KeyspaceCommand::Served(ServedCommand::SetQuota { .. }));
+        let command = match &change.command {
+            KeyspaceCommand::If { command, .. } => &**command,
+            command => command,
+        };
+        let sets_quota = matches!(command, KeyspaceCommand::Served(ServedCommand::SetQuota { .. }));
         let awaits_all =
-            !sets_quota && matches!(change.command, KeyspaceCommand::SetLegacy { .. } | KeyspaceCommand::Served(_));
+            !sets_quota && matches!(command, KeyspaceCommand::SetLegacy { .. } | KeyspaceCommand::Served(_));
         let record = match self.propose(change, deadline).await? {
             CatalogReply::Keyspace(record) => record,
             other => return Err(unexpected_reply(&other)),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_catalog::job::JobOptions;
-use drover_catalog::keyspace::{CopyCursor, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, Registry, Tries};
+use drover_catalog::keyspace::{CopyCursor, Expected, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, Registry, Tries};
 use drover_types::{CatalogVersion, Step, Timestamp};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{decode_freed_prefix, decode_keyspace_location, encode_freed_prefix, encode_keyspace_location};
@@ -15,6 +15,10 @@ use super::served;
 
 pub(super) fn encode_command(command: &KeyspaceCommand) -> pb::KeyspaceCommand {
     let command = match command.clone() {
+        KeyspaceCommand::If { expected: Expected { id, state }, command } => {
+            let expected = Some(pb::keyspace_command::Expected { id, state });
+            return pb::KeyspaceCommand { expected, ..encode_command(&command) };
+        }
         KeyspaceCommand::Create { name, prefix, adopt } => Command::Create(Create { name, prefix, adopt }),
         KeyspaceCommand::Adopt { name, max_pause_ms, max_bytes_per_second } => {
             Command::Adopt(Adopt { name, max_pause_ms, max_bytes_per_second })
@@ -32,10 +36,14 @@ pub(super) fn encode_command(command: &KeyspaceCommand) -> pb::KeyspaceCommand {
             Command::Advance(pb::AdvanceKeyspace { id, version: version.0, event: Some(encode_event(event)) })
         }
     };
-    pb::KeyspaceCommand { command: Some(command) }
+    pb::KeyspaceCommand { command: Some(command), expected: None }
 }
 
-pub(super) fn decode_command(command: pb::KeyspaceCommand) -> Result<KeyspaceCommand, String> {
+pub(super) fn decode_command(mut command: pb::KeyspaceCommand) -> Result<KeyspaceCommand, String> {
+    if let Some(pb::keyspace_command::Expected { id, state }) = command.expected.take() {
+        let command = Box::new(decode_command(command)?);
+        return Ok(KeyspaceCommand::If { expected: Expected { id, state }, command });
+    }
     Ok(match command.command.ok_or_else(missing("the keyspace command"))? {
         Command::Create(Create { name, prefix, adopt }) => KeyspaceCommand::Create { name, prefix, adopt },
         Command::Adopt(Adopt { name, max_pause_ms, max_bytes_per_second }) => {
@@ -184,4 +192,20 @@ pub(super) fn decode(message: pb::CatalogKeyspace) -> Result<Arc<KeyspaceRecord>
         progressed_at: time(message.progressed_at_ms)?,
         tries: decode_tries(message.tries)?,
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn a_drop_with_an_expectation_has_golden_bytes() {
+        const GOLDEN: &[u8] = b"\x22\x03app\xaa\x01\x09\x08\x07\x12\x05alias";
+        let expected = Expected { id: Some(7), state: Some("alias".to_owned()) };
+        let command = KeyspaceCommand::Drop { name: "app".to_owned() }.expecting(expected);
+        assert_eq!(encode_command(&command).encode_to_vec(), GOLDEN);
+        assert_eq!(decode_command(pb::KeyspaceCommand::decode(GOLDEN).unwrap()), Ok(command));
+    }
 }
