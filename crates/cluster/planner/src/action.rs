@@ -23,6 +23,8 @@ pub struct Plan {
 pub struct Action {
     /// The rule that asks for the step.
     pub rule: Rule,
+    /// Whose need the step meets. The step itself may not name it.
+    pub subject: Subject,
     /// What to do.
     pub step: Step,
     /// The figures behind the decision.
@@ -142,8 +144,8 @@ pub enum Step {
     RemoveReplica { group: GroupId, node: NodeId },
     /// Transfers a group's leadership.
     TransferLeader { group: GroupId, from: NodeId, to: NodeId },
-    /// Creates an empty group.
-    CreateGroup { founder: NodeId, nodes: BTreeSet<NodeId> },
+    /// Creates an empty group, to which a part of `source` is to move.
+    CreateGroup { founder: NodeId, nodes: BTreeSet<NodeId>, source: GroupId },
     /// Lets a new group accept moves.
     ActivateGroup { group: GroupId },
     /// Marks a group for removal.
@@ -244,7 +246,7 @@ impl Action {
             Step::TransferLeader { group, to, .. } => Kind::Placement(PlacementCommand::TransferLeader { group, to }),
             Step::AddReplica { group, node, .. } => Kind::AddReplica { group, node },
             Step::RemoveReplica { group, node } => Kind::RemoveReplicas { group, nodes: [node].into() },
-            Step::CreateGroup { founder, nodes } => {
+            Step::CreateGroup { founder, nodes, .. } => {
                 Kind::Placement(PlacementCommand::CreateGroup { founder, nodes, pinned: false })
             }
             Step::ActivateGroup { group } => Kind::Placement(PlacementCommand::ActivateGroup { group }),

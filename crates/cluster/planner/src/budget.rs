@@ -78,7 +78,9 @@ impl<'a> Budget<'a> {
         };
         match running < limit + usize::from(rule <= Rule::Rebuild) {
             true => Ok(()),
-            false => Err(format!("waiting for other replica changes {place} (replica_changes is {limit})")),
+            false => {
+                Err(format!("waiting for running or planned replica changes {place} (replica_changes is {limit})"))
+            }
         }
     }
 
@@ -88,11 +90,15 @@ impl<'a> Budget<'a> {
         let (name, total) = if self.policy.values.contains_key(&PolicySetting::Moves) {
             ("moves", limit)
         } else if let Some(node) = nodes.iter().find(|node| self.work(**node).moves >= limit) {
-            return Err(format!("waiting for other moves on node {node} (moves is {limit})"));
+            return Err(format!("waiting for running or planned moves on node {node} (moves is {limit})"));
         } else {
             ("migration.jobs_at_once", self.jobs_at_once)
         };
-        if self.moves < total { Ok(()) } else { Err(format!("waiting for other moves ({name} is {total})")) }
+        if self.moves < total {
+            Ok(())
+        } else {
+            Err(format!("waiting for running or planned moves ({name} is {total})"))
+        }
     }
 
     fn work(&self, node: NodeId) -> NodeWork {

@@ -9,7 +9,7 @@ use crate::cluster::{Cluster, Group, Node};
 use crate::observations::APPLY_SATURATED_PERCENT;
 use crate::round::Round;
 use crate::targets::summarize;
-use crate::{Observations, Plan, Rule, Step, Subject, is_idle, rules};
+use crate::{Action, Observations, Plan, Rule, Step, Subject, is_idle, rules};
 
 /// The lines of `drover balance why`: state, figures, candidates and decisions. `None` if `subject` does not exist.
 pub fn explain(
@@ -46,7 +46,7 @@ pub fn explain(
     // The driver runs no rule while it is idle.
     let plan = if is_idle(catalog) { Plan::default() } else { rules::run(&cluster) };
     let (when, described) = (if policy.is_paused() { "once resumed" } else { "next" }, lines.len());
-    for action in plan.actions.iter().filter(|action| concerns(&action.step, subject)) {
+    for action in plan.actions.iter().filter(|action| concerns(catalog, action, subject)) {
         lines.push(format!("{when} ({}): {}, because {}", action.rule.name(), action.step, action.reason));
     }
     for blocked in &plan.blocked {
@@ -63,10 +63,21 @@ pub fn explain(
     Some(lines)
 }
 
-fn concerns(step: &Step, subject: Subject) -> bool {
-    match (subject, step) {
+/// Whether the action meets a need of `subject`, or changes it.
+fn concerns(catalog: &Catalog, action: &Action, subject: Subject) -> bool {
+    let route = |id| catalog.routes().and_then(|routes| routes.route(id));
+    match (subject, &action.step) {
+        _ if subject == action.subject => true,
         (Subject::Cluster, _) => true,
-        (Subject::Group(id), _) => step.groups().contains(&id),
+        (Subject::Group(id), Step::CreateGroup { source, .. }) => *source == id,
+        (Subject::Group(id), Step::AbandonJob { job }) => {
+            catalog.job(*job).is_some_and(|job| [job.source, job.target].contains(&id))
+        }
+        (Subject::Group(id), step) => step.groups().contains(&id),
+        (Subject::Route(id), Step::CreateGroup { source, .. }) => route(id).is_some_and(|route| route.group == *source),
+        (Subject::Route(id), Step::AbandonJob { job }) => {
+            route(id).zip(catalog.job(*job)).is_some_and(|(route, job)| route.interval.overlaps(&job.interval))
+        }
         (Subject::Node(id), Step::AddReplica { node, replaces, .. }) => *node == id || *replaces == Some(id),
         (Subject::Node(id), Step::RemoveReplica { node, .. } | Step::RemoveNode { node }) => *node == id,
         (Subject::Node(id), Step::TransferLeader { from, to, .. }) => [*from, *to].contains(&id),

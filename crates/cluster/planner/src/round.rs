@@ -97,6 +97,15 @@ impl<'a> Round<'a> {
         self.acted.contains(&group.id)
     }
 
+    /// Refuses if the plan already has an action for the group. That action has not started, and never does while the
+    /// planner is paused, so the obstacle must not describe it as a change in the cluster.
+    pub fn check_unplanned(&self, group: &Group) -> Result<(), String> {
+        match self.has_acted(group) {
+            true => Err(format!("the plan has another action for group {} first", group.id)),
+            false => Ok(()),
+        }
+    }
+
     /// Refuses unless a range can start to move out of `source`.
     pub fn check_move_from(&self, source: &Group) -> Result<(), String> {
         self.check_free(source)?;
@@ -117,8 +126,9 @@ impl<'a> Round<'a> {
                 let state = if job.paused { "paused" } else { job.phase.name() };
                 Err(format!("group {} is waiting for job {} ({state})", group.id, job.id))
             }
-            None if self.has_acted(group) => Err(format!("group {} has another action first", group.id)),
-            None => group.check_quorum().and_then(|()| group.check_undisputed()),
+            None => {
+                self.check_unplanned(group).and_then(|()| group.check_quorum()).and_then(|()| group.check_undisputed())
+            }
         }
     }
 
@@ -148,7 +158,7 @@ impl<'a> Round<'a> {
         match proposal.and_then(|step| self.cluster.check_backoff(Attempt::of(&step)).map(|()| step)) {
             Ok(step) => {
                 self.account(&step);
-                self.plan.actions.push(Action { rule, step, reason: need });
+                self.plan.actions.push(Action { rule, subject, step, reason: need });
                 true
             }
             Err(obstacle) => {

@@ -141,6 +141,8 @@ impl<'a> Round<'a> {
         let limit = self.replica_limit(node);
         if self.usage(node).replicas < limit {
             Ok(())
+        } else if node.groups.len() < limit {
+            Err("reaches its replica limit with the planned changes (see max_replicas_per_node)")
         } else {
             Err("has reached its replica limit (max_replicas_per_node, or else by --memory and the open file limit)")
         }

@@ -132,9 +132,10 @@ pub(super) fn check_successor(round: &Round, Transfer { group, to, .. }: Transfe
     if to.is_warming {
         return Err(format!("node {} has just restarted", to.id));
     }
-    if round.has_acted(group) || group.is_changing() || group.is_moving() {
+    if group.is_changing() || group.is_moving() {
         return Err(format!("group {} is changing", group.id));
     }
+    round.check_unplanned(group)?;
     let lag = group.record.leader.as_ref().and_then(|(_, leader)| leader.follower_lag.get(&to.id.0));
     if lag.is_none_or(|lag| *lag > MAX_LAG_ENTRIES) {
         return Err(format!("the replica of group {} on node {} is behind", group.id, to.id));

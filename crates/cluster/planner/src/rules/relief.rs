@@ -84,9 +84,13 @@ fn check_lasting(round: &Round, node: &Node) -> Result<(), String> {
         return Err("waiting until that has lasted for leader_cooldown".to_owned());
     }
     for group in round.cluster.groups_on(node) {
-        if group.placement.state == GroupState::Active && (group.is_changing() || round.has_acted(group)) {
+        if group.placement.state != GroupState::Active {
+            continue;
+        }
+        if group.is_changing() {
             return Err(format!("waiting for a change of group {}", group.id));
         }
+        round.check_unplanned(group)?;
     }
     Ok(())
 }
@@ -200,7 +204,9 @@ fn place(round: &Round, source: &Group, aim: u64, pieces: &[Piece], receiver: &N
         // An empty group may be on the wrong nodes, because the load has changed. A second one makes way for the next.
         let step = match split::unused_groups(cluster).filter(|group| group.placement.automatic).nth(1) {
             Some(useless) => Step::RetireGroup { group: useless.id },
-            None => Step::CreateGroup { founder: receiver.id, nodes: members.iter().copied().collect() },
+            None => {
+                Step::CreateGroup { founder: receiver.id, nodes: members.iter().copied().collect(), source: source.id }
+            }
         };
         let proposal = split::pending_group(round).or(growing).map_or(Ok(step), Err);
         let to = Destination { members: &members, leader: receiver.id, is_new: true };

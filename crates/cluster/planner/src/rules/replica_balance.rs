@@ -45,8 +45,7 @@ pub(super) fn run(round: &mut Round) {
         receivers.sort_by_key(|node| count(round, node));
         let emptier = &receivers[..receivers.partition_point(|node| count(round, node) + 2 <= held)];
         let Some(emptiest) = emptier.first() else { continue };
-        let need =
-            format!("node {} has {held} replicas and node {} has {}", donor.id, emptiest.id, count(round, emptiest));
+        let need = imbalance(donor, emptiest, [held, count(round, emptiest)]);
         let free: Vec<&Node> =
             emptier.iter().copied().filter(|node| round.budget.check_join(node.id, RULE).is_ok()).collect();
         if free.is_empty()
@@ -59,6 +58,16 @@ pub(super) fn run(round: &mut Round) {
         {
             donors.push((held - 1, index));
         }
+    }
+}
+
+/// States the counts as they are. `expected` has those on which the rule acts, which include changes still to come.
+fn imbalance(donor: &Node, receiver: &Node, expected: [usize; 2]) -> String {
+    let present = [donor, receiver].map(|node| node.groups.len());
+    let text = format!("node {} has {} replicas and node {} has {}", donor.id, present[0], receiver.id, present[1]);
+    match present == expected {
+        true => text,
+        false => format!("{text} ({} and {} after the running and planned changes)", expected[0], expected[1]),
     }
 }
 
@@ -135,6 +144,7 @@ pub(super) fn accepts(round: &Round, node: &Node, group: &Group) -> bool {
 }
 
 pub(super) fn check_ready(round: &Round, group: &Group) -> Result<(), String> {
+    round.check_unplanned(group)?;
     if !can_relocate(round, group) || group.is_moving() {
         return Err(format!("group {} is changing or not fully live", group.id));
     }

@@ -146,7 +146,7 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
         return Ok(Err(format!("waiting for new group {}", group.id)));
     }
     let nodes = first_nodes(round, source, bytes, None, Rule::Split)?.into_iter().collect();
-    Ok(Ok(Step::CreateGroup { founder: round.choose_founder(&nodes)?, nodes }))
+    Ok(Ok(Step::CreateGroup { founder: round.choose_founder(&nodes)?, nodes, source: source.id }))
 }
 
 /// The empty groups that a split may use, now or soon.
@@ -159,7 +159,7 @@ pub(super) fn unused_groups<'a>(cluster: &'a Cluster<'a>) -> impl Iterator<Item 
 /// The group that is on its way, to wait for instead of creating another.
 pub(super) fn pending_group(round: &Round) -> Option<String> {
     if round.plan.actions.iter().any(|action| matches!(action.step, Step::CreateGroup { .. })) {
-        return Some("waiting for a new group".to_owned());
+        return Some("the plan creates another group first".to_owned());
     }
     let is_pending =
         |group: &&Group| group.placement.state != GroupState::Active || group.is_changing() || round.has_acted(group);

@@ -147,3 +147,35 @@ fn nothing_is_planned_without_a_catalog_or_a_recent_poll() {
     world.time += MINUTE;
     assert_eq!(world.plan().actions, []);
 }
+
+#[test]
+fn a_planned_split_shows_in_the_explanations_of_its_group_and_its_route() {
+    let mut world = World::new(3, &[ABC, ABC]);
+    world.run(5);
+    world.set(Paused, 1);
+    world.size(2, 10 * GIB);
+    world.observe();
+    for subject in [Subject::Group(GroupId(2)), Subject::Route(RouteId(1))] {
+        let lines = explain(&world.catalog, world.catalog.policy(), &world.observations, world.now(), subject).unwrap();
+        assert!(lines.iter().any(|line| line.starts_with("once resumed (split): create a group")), "{lines:#?}");
+    }
+}
+
+#[test]
+fn a_plan_that_has_not_started_describes_the_cluster_as_it_is() {
+    let mut world = World::new(3, &[ABC; 5]);
+    world.run(10);
+    world.set(Paused, 1);
+    world.join(4);
+    world.observe();
+    let Plan { actions, blocked } = world.plan();
+    let reasons = Vec::from_iter(actions.iter().map(|one| &one.reason).chain(blocked.iter().map(|one| &one.reason)));
+    assert!(
+        reasons.iter().any(|reason| reason.contains("and 1 after the running and planned changes")),
+        "{reasons:#?}"
+    );
+    for reason in reasons {
+        assert!(!reason.contains("is changing"), "{reason}");
+        assert!(!reason.contains("replicas and node 4 has") || reason.contains("node 4 has 0"), "{reason}");
+    }
+}

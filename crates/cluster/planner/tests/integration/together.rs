@@ -311,7 +311,7 @@ fn gathering_does_not_undo_a_join_of_several_routes() {
     let mut world = World::at(features::FEW_GROUPS, 3, &[ABC, ABC]);
     // Too large for the routes to merge.
     world.size(2, 32 * GIB);
-    world.take(Step::CreateGroup { founder: NodeId(1), nodes: [1, 2, 3].map(NodeId).into() });
+    world.take(Step::CreateGroup { founder: NodeId(1), nodes: [1, 2, 3].map(NodeId).into(), source: GroupId(2) });
     [4..6, 12..16, 20..24].into_iter().for_each(|keys| world.split_off(keys, 3));
     (world.flows, world.write_percent) = (vec![Flow { keys: [4..6, 20..24], rate: 64 }], 100);
     world.settle(40);

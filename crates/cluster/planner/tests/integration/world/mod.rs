@@ -17,7 +17,7 @@ use drover_catalog::{
     Heartbeat, MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route,
     RouteState, Version, features,
 };
-use drover_planner::{Action, Observations, Plan, Rule, Step, plan};
+use drover_planner::{Action, Observations, Plan, Rule, Step, Subject, plan};
 use drover_types::{End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
 use drover_wire::proto::v1;
 use rand::SeedableRng;
@@ -267,7 +267,7 @@ impl World {
 
     /// Takes a step as the planner would for a split.
     pub fn take(&mut self, step: Step) {
-        let action = Action { rule: Rule::Split, step, reason: "a test".to_owned() };
+        let action = Action { rule: Rule::Split, subject: Subject::Cluster, step, reason: "a test".to_owned() };
         self.execute(&Plan { actions: vec![action], blocked: Vec::new() });
         self.run(1);
     }
