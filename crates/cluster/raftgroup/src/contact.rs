@@ -275,6 +275,11 @@ impl Group {
         quorum.into_iter().chain(last_leader_message).chain(self.silence_in_sleep()).min()
     }
 
+    /// Returns how long this replica has led, or `None` if it does not lead.
+    pub fn leading_for(&self) -> Option<Duration> {
+        self.require_leader().ok().map(|leadership| leadership.began.elapsed())
+    }
+
     /// Returns the time since each other voter or learner last responded, omitting those that have not responded to
     /// this leadership. Empty unless this replica leads.
     pub fn follower_silence(&self) -> BTreeMap<NodeId, Duration> {

@@ -4,13 +4,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use drover_types::{GroupId, Timestamp};
+use drover_wire::proto::v1::group_replica::State;
 use drover_wire::proto::v1::replica_status::Role;
 use drover_wire::proto::v1::{NodeStatus, ReplicaStatus};
 
 use super::Observation;
+use super::links::are_linked;
 
 /// A follower that has not responded for this long has lost contact with its leader.
 const MAX_SILENCE_MS: u64 = 5_000;
+/// A change of leader among voters that all run is no fault unless it takes longer than this.
+const MAX_HANDOVER_MS: u64 = 2_000;
 /// Clocks agree within this. The nodes' reports can be a few seconds apart.
 pub const MAX_CLOCK_OFFSET_MS: u64 = 5_000;
 
@@ -85,6 +89,23 @@ impl<'a> Cluster<'a> {
         needed.all(|group| group.is_majority(group.running.len()))
     }
 
+    /// Whether `group` is between two leaders, as during a transfer: all voters run and are linked, and half of them have
+    /// just heard from a leader. The previous leader has not, which is why half is enough.
+    pub fn is_changing_leader(&self, group: &Group) -> bool {
+        let is_linked = |one: &u64| group.running.iter().all(|other| are_linked(self.up[one], self.up[other]));
+        let has_heard = |node: &&u64| group.replicas[*node].last_contact_ms.is_some_and(|ms| ms <= MAX_HANDOVER_MS);
+        group.running == group.voters
+            && group.running.iter().all(is_linked)
+            && group.running.iter().filter(has_heard).count() >= (group.voters.len() / 2).max(1)
+            && (group.leader.is_none() || group.running.iter().all(|node| group.is_in_contact(*node)))
+    }
+
+    /// The nodes whose replica of `group` has this state in the catalog.
+    pub fn listed_in(&self, group: &Group, state: State) -> impl Iterator<Item = u64> {
+        let listed = self.observed.groups.iter().flatten().filter(move |one| one.group_id == group.id);
+        listed.flat_map(|one| &one.replicas).filter(move |one| one.state() == state).map(|one| one.node_id)
+    }
+
     /// A node that could take a new replica of `group`.
     pub fn spare(&self, group: &Group) -> Option<u64> {
         self.fit().find(|node| !group.members.contains(node))
@@ -141,6 +162,15 @@ impl<'a> Group<'a> {
         self.leader.is_some_and(|(leader, status)| {
             let is_heard = status.follower_silence_ms.get(&node).is_none_or(|ms| *ms <= MAX_SILENCE_MS);
             is_heard && self.replicas.get(&node).is_some_and(|replica| replica.leader == leader)
+        })
+    }
+
+    /// Like [`Group::follows`], but allows for a change of leader. The nodes report at different moments, so a follower
+    /// may name another leader although this one hears from it. And a new leader needs time to reach everyone.
+    pub fn is_in_contact(&self, node: u64) -> bool {
+        self.leader.is_some_and(|(_, status)| match status.follower_silence_ms.get(&node) {
+            Some(ms) => *ms <= MAX_SILENCE_MS,
+            None => self.follows(node) || status.leading_ms.is_some_and(|ms| ms <= MAX_SILENCE_MS),
         })
     }
 

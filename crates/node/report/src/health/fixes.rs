@@ -1,5 +1,6 @@
 //! Chooses remedies that can work, given the balance policy, the majorities and the spare nodes.
 
+use drover_wire::proto::v1::group_replica::State;
 use drover_wire::proto::v1::replica_status::Suspicion;
 use drover_wire::proto::v1::{BalancePolicy, NodeStatus};
 
@@ -27,6 +28,7 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
     let restart =
         "start it again with its usual `drover server` command, unless it runs and its log says what it is waiting for";
     let Some(replace) = replace_node(cluster, node.node_id) else { return restart.to_owned() };
+    let has_replicas = cluster.groups.iter().any(|group| group.members.contains(&node.node_id));
     let fix = match cluster.up.values().find(|other| other.grpc_address == node.grpc_address) {
         Some(heir) if planner(cluster).is_some_and(|policy| !policy.paused && policy.mode != "off") => {
             return format!(
@@ -45,9 +47,14 @@ pub fn down_node(cluster: &Cluster, node: &NodeStatus) -> String {
                  within 30 s; {then}"
             );
         }
+        None if !has_replicas && cluster.observed.groups.is_some() => {
+            format!("it holds no replicas, so no repair is left; if it is gone for good, {replace}, or else {restart}")
+        }
+        None if is_being_replaced(cluster, node.node_id) => {
+            return "wait while the planner replaces its replicas; then remove the node, or start it again".to_owned();
+        }
         None => format!("{restart}; if it is gone for good, {replace}"),
     };
-    let has_replicas = cluster.groups.iter().any(|group| group.members.contains(&node.node_id));
     let repairs = planner(cluster).filter(|policy| has_replicas && !policy.paused && policy.mode != "off");
     match repairs.and_then(|policy| policy.settings.iter().find(|setting| setting.name == "dead_after")) {
         Some(wait) => format!("{fix} (given a spare node, the planner replaces its replicas after {})", wait.value),
@@ -71,11 +78,34 @@ fn replace_node(cluster: &Cluster, node: u64) -> Option<String> {
         (false, true) => format!("run `drover balance resume`, then `drover node decommission {node}`"),
         (false, false) => format!("run `drover node decommission {node}`"),
     };
-    if groups.iter().all(|group| !group.voters.contains(&node) || cluster.spare(group).is_some()) {
+    if groups.iter().all(|group| can_do_without(cluster, group, node)) {
         return Some(run);
     }
     let seed = &cluster.up.values().min_by_key(|seed| seed.node_id == node)?.grpc_address;
     Some(format!("add a node with `drover server --data DIR --listen ADDR --join {seed}` and {run}"))
+}
+
+/// Whether the planner has begun to replace the node's replicas, and has the nodes to finish.
+fn is_being_replaced(cluster: &Cluster, node: u64) -> bool {
+    let mut groups = cluster.groups.iter().filter(|group| group.members.contains(&node));
+    planner(cluster).is_some_and(|policy| !policy.paused)
+        && super::healing::replace_in_ms(cluster, node) == Some(0)
+        && groups.clone().any(|group| has_successor(cluster, group, node))
+        && groups.all(|group| can_do_without(cluster, group, node))
+}
+
+/// Whether the replica on `node` can leave without a further node.
+fn can_do_without(cluster: &Cluster, group: &Group, node: u64) -> bool {
+    !group.voters.contains(&node) || has_successor(cluster, group, node) || cluster.spare(group).is_some()
+}
+
+/// Whether a new replica is joining the group, or has joined, so that the one on `node` is only left to remove.
+fn has_successor(cluster: &Cluster, group: &Group, node: u64) -> bool {
+    let mut joining = cluster.listed_in(group, State::Joining);
+    let mut settings = planner(cluster).into_iter().flat_map(|policy| &policy.settings);
+    let others = group.running.iter().filter(|other| **other != node).count() as u64;
+    joining.any(|other| other != node && cluster.up.contains_key(&other))
+        || settings.any(|one| one.name == "replicas" && one.number <= others)
 }
 
 fn is_retrying(group: &Group, node: u64) -> bool {

@@ -103,16 +103,13 @@ pub(super) fn forecast<'a>(cluster: &Cluster<'a>) -> Option<&'a RepairForecast> 
     cluster.up[&leader].repairs.as_ref()
 }
 
-fn replace_in_ms(cluster: &Cluster, node: u64) -> Option<u64> {
+pub(super) fn replace_in_ms(cluster: &Cluster, node: u64) -> Option<u64> {
     let has_replicas = cluster.groups.iter().any(|group| group.members.contains(&node));
     forecast(cluster).filter(|_| has_replicas)?.replace_in_ms.get(&node).copied()
 }
 
 fn repair(cluster: &Cluster, group: &Group) -> Option<GroupRepair> {
-    let in_state = |state| {
-        let listed = cluster.observed.groups.iter().flatten().filter(|one| one.group_id == group.id);
-        listed.flat_map(|one| &one.replicas).filter(move |one| one.state() == state).map(|one| one.node_id)
-    };
+    let in_state = |state| cluster.listed_in(group, state);
     let lost: Vec<u64> = group.voters.difference(&group.running).copied().collect();
     let joining = in_state(State::Joining).find(|node| cluster.up.contains_key(node) && !group.voters.contains(node));
     // A replica that is rebuilt on its own node is removed first.

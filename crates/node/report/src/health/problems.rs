@@ -133,7 +133,7 @@ fn outage(cluster: &Cluster, group: &Group) -> Option<Problem> {
     } else if !group.is_majority(group.running.len()) {
         let state = format!("has no majority: {} of {} voters run", group.running.len(), group.voters.len());
         (Kind::NoMajority, state, fixes::lost_majority(&list("node", group.voters.difference(&group.running))))
-    } else if !group.is_led() {
+    } else if !group.is_led() && !cluster.is_changing_leader(group) {
         let nodes = list("node", &group.running);
         let fix =
             format!("wait a few seconds for an election; if `drover health` still fails, check the network of {nodes}");
@@ -170,7 +170,7 @@ fn replica(cluster: &Cluster, group: &Group, node: &NodeStatus) -> Option<Proble
         group.leader.filter(|_| group.is_led() && group.voters.contains(&id) && !node.disk_stalled)?;
     let (state, fix) = if !group.running.contains(&id) {
         ("has not started".to_owned(), "wait for the node to open it, and check the node's log")
-    } else if !group.follows(id) {
+    } else if !group.is_in_contact(id) {
         (format!("has no contact with its leader, node {leader}"), "repair the network between the two nodes")
     } else {
         let unapplied = group.replicas[&id].committed_index.saturating_sub(group.replicas[&id].applied_index);

@@ -86,7 +86,9 @@ impl Survival {
         let needed: Vec<&str> = zones.iter().filter(|one| !one.survives).map(|one| one.zone.as_str()).collect();
         let nodes = spare.unwrap_or(0);
         let any = if nodes == 1 { "any one node".to_owned() } else { format!("any {nodes} nodes") };
+        let is_lost = cluster.groups.iter().any(|group| !group.is_starting && tolerance(cluster, group).is_none());
         let summary = match nodes {
+            0 if is_lost => "nothing: it is already without a majority in some groups".to_owned(),
             0 => "no further loss of a node".to_owned(),
             _ if zones.is_empty() => format!("the loss of {any}"),
             _ if needed.is_empty() => format!("the loss of {any}, or of any one zone"),

@@ -25,6 +25,8 @@ pub struct Feed {
     pub position: String,
     /// The age of the position.
     pub lag_seconds: u64,
+    /// The time until the lag reaches its limit, if the consumer acknowledges nothing more. Null if the feed is broken.
+    pub breaks_in_seconds: Option<u64>,
     /// Whether initial rows remain to be acknowledged.
     pub initial: bool,
     /// Whether the lag is over a quarter of the limit at which the feed breaks.
@@ -42,6 +44,7 @@ impl Feed {
             keyspace: present(info.keyspace.clone()),
             position: Timestamp::from_raw(info.position_ts).to_string(),
             lag_seconds: info.lag_ms / 1_000,
+            breaks_in_seconds: info.broken.is_empty().then(|| listed.max_lag_ms.saturating_sub(info.lag_ms) / 1_000),
             initial: info.initial,
             overdue: info.broken.is_empty() && info.lag_ms > listed.max_lag_ms / OVERDUE_DIVISOR,
             broken: present(info.broken.clone()),

@@ -209,6 +209,8 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
     // A follower's lag is unknown until it has responded to the new leader.
     let lag = |matched: &Option<LogId>| matched.map(|matched| last_log_index.saturating_sub(index(Some(matched))));
     let silences = group.follower_silence().into_iter();
+    // Raft reports an election a moment before the leadership begins.
+    let leading = (role == v1::replica_status::Role::Leader).then(|| group.leading_for().unwrap_or_default());
     let follower_lag = metrics.replication.iter().flatten();
     v1::ReplicaStatus {
         group_id: id.0,
@@ -231,6 +233,8 @@ fn replica_status(id: GroupId, replica: &Replica) -> v1::ReplicaStatus {
         apply_ms: group.fsm().apply_time().as_millis() as u64,
         follower_lag: follower_lag.filter_map(|(node, matched)| Some((*node, lag(matched)?))).collect(),
         follower_silence_ms: silences.map(|(node, time)| (node.0, time.as_millis() as u64)).collect(),
+        leading_ms: leading.map(|time| time.as_millis() as u64),
+        last_contact_ms: group.last_contact().map(|time| time.as_millis() as u64),
         ..Default::default()
     }
 }

@@ -273,6 +273,76 @@ fn a_repair_says_what_it_waits_for_and_how_far_it_is() {
 }
 
 #[test]
+fn a_transfer_of_leadership_is_no_problem_at_any_of_its_steps() {
+    let in_term = |role: Role, leader, last_contact_ms| {
+        move |one: &mut ReplicaStatus| {
+            one.set_role(role);
+            one.term = 3;
+            one.leader = leader;
+            one.last_contact_ms = last_contact_ms;
+        }
+    };
+    // Node 1 hands group 2 to node 2.
+    let electing = |ms| {
+        nodes(3)
+            .replica(1, in_term(Role::Follower, 0, None))
+            .replica(2, in_term(Role::Candidate, 0, Some(ms)))
+            .replica(3, in_term(Role::Follower, 0, Some(ms)))
+    };
+    let elected =
+        |ms| electing(ms).replica(2, in_term(Role::Leader, 2, Some(ms))).replica(2, |one| one.leading_ms = Some(ms));
+    let followed = |ms| elected(ms).replica(3, |one| one.leader = 2);
+    let heard = |ms| followed(60_000).replica(2, |one| one.follower_silence_ms = [(1, ms), (3, 10)].into());
+    check(Healthy, &[(electing(50), &[], ""), (elected(50), &[], ""), (followed(50), &[], ""), (heard(10), &[], "")]);
+    check(
+        Degraded,
+        &[(followed(6_000), &[ReplicaLagging], "no contact"), (heard(6_000), &[ReplicaLagging], "no contact")],
+    );
+    check(
+        Unavailable,
+        &[
+            (electing(3_000), &[NoLeader], "group 2 has no leader"),
+            (elected(6_000), &[NoLeader], "group 2 has no leader"),
+            (electing(50).down(1), &[NoLeader, NoLeader, NodeDown], "group 2 has no leader"),
+        ],
+    );
+}
+
+#[test]
+fn the_fix_for_a_dead_node_follows_its_repair_to_the_end() {
+    use group_replica::State::Joining;
+    let three = |policy: &mut BalancePolicy| {
+        policy.settings.push(BalanceSetting { name: "replicas".into(), number: 3, ..Default::default() });
+    };
+    let copying = || nodes(4).down(3).forecast(0, None).changing(4, Joining);
+    let copied = cluster(4, &[&[1, 2, 4], &[1, 2, 3, 4]]).policy(three).down(3).forecast(0, None);
+    check(
+        Degraded,
+        &[
+            (copying(), &[NodeDown], "wait while the planner replaces its replicas"),
+            (copying().paused(), &[NodeDown], "!add a node"),
+            (copied, &[NodeDown], "wait while the planner replaces its replicas"),
+            (nodes(4).down(4), &[NodeDown], "no repair is left; if it is gone for good, run `drover node remove 4`"),
+        ],
+    );
+}
+
+#[test]
+fn a_cluster_without_a_majority_survives_nothing() {
+    assert_eq!(Survival::of(&nodes(3).down(3)).summary, "no further loss of a node");
+    assert!(Survival::of(&nodes(3).down(2).down(3)).summary.starts_with("nothing: it is already without a majority"));
+}
+
+#[test]
+fn a_feed_has_a_time_until_it_breaks_unless_it_is_broken() {
+    use drover_wire::proto::v1::FeedInfo;
+    let feed = |lag_ms, broken: &str| FeedInfo { lag_ms, broken: broken.into(), ..Default::default() };
+    let feeds = vec![feed(10_000, ""), feed(70_000, ""), feed(10_000, "why")];
+    let listed = ListFeedsResponse { feeds, max_lag_ms: 60_000 };
+    assert_eq!(Vec::from_iter(Feed::all(&listed).iter().map(|one| one.breaks_in_seconds)), [Some(50), Some(0), None]);
+}
+
+#[test]
 fn groups_that_need_the_same_fix_share_it() {
     let health = assess(&nodes(3).down(2).down(3));
     let fixes = health.fixes();

@@ -3,11 +3,14 @@
 use bytes::Bytes;
 use drover_catalog::keyspace::Keyspaces;
 use drover_types::protocols::Protocol;
-use drover_types::{Interval, Marker};
+use drover_types::{Interval, KeyspaceId, Marker};
 
-/// Whether a protocol keeps the row for itself, as a lease or a published message. Such rows sort before every name.
+/// Whether the row is the position of a feed, or one that a protocol keeps for itself, as a lease or a published message.
+/// A protocol's rows sort before every name.
 pub(super) fn is_internal(keyspaces: &Keyspaces, route_key: &Bytes) -> bool {
-    served_row(keyspaces, route_key).is_some_and(|(_, key)| key[..] < b"\0\x01"[..])
+    let marker = keyspaces.marker().and_then(|marker| Marker::from_bytes(marker));
+    marker.and_then(|marker| marker.decode(route_key)).is_some_and(|(id, _)| id == KeyspaceId::FEEDS)
+        || served_row(keyspaces, route_key).is_some_and(|(_, key)| key[..] < b"\0\x01"[..])
 }
 
 fn served_row(keyspaces: &Keyspaces, route_key: &Bytes) -> Option<(&'static Protocol, Bytes)> {

@@ -376,7 +376,10 @@ fn a_redis_collection_is_one_hot_key_whether_its_writes_ascend_or_not() {
 
 #[test]
 fn an_internal_row_counts_as_load_but_is_never_a_hot_key() {
-    for (row, is_hot) in [(redis_row("\0\0m"), false), (redis_row("\0\x01"), true), ("\0\0m".into(), true)] {
+    let feed = Bytes::from([&Marker::new([7; 16]).prefix_of(KeyspaceId::FEEDS)[..], b"position"].concat());
+    for (row, is_hot) in
+        [(feed, false), (redis_row("\0\0m"), false), (redis_row("\0\x01"), true), ("\0\0m".into(), true)]
+    {
         let mut leader = Leader::new(0);
         (0..7_400).for_each(|_| leader.request(&row, 1, false));
         let route = leader.route();
