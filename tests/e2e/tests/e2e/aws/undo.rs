@@ -260,7 +260,7 @@ async fn the_messages_of_a_deleted_queue_return_into_an_existing_one() {
     assert_eq!(f.consume("jobs", 1).await, [1]);
     assert_eq!(f.revert(backup).await, json!({"lost": 1}));
     sqs(&f.client, "DeleteQueue", json!({"QueueUrl": "jobs"})).await;
-    assert_eq!(f.revert(&history).await, json!({"lost": 1}));
+    assert_eq!(f.revert(&format!("{history} --as copy")).await, json!({"lost": 1}));
     for queue in ["jobs", "copy", "copy.fifo"] {
         fill(&f.client, queue, 0..0, 1).await;
     }
@@ -270,4 +270,29 @@ async fn the_messages_of_a_deleted_queue_return_into_an_existing_one() {
     assert_eq!(f.revert(&format!("{history} --as copy.fifo")).await, json!({"lost": 1}));
     assert_eq!(f.revert(&format!("{history} --as copy")).await, json!({"created": 4}));
     assert_eq!(f.consume("copy", 9).await, [0, 1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_queue_returns_with_its_attributes_tags_and_messages() {
+    let f = Fixture::new("sqs").await;
+    fill(&f.client, "jobs", 0..3, 1).await;
+    sqs(&f.client, "SetQueueAttributes", json!({"QueueUrl": "jobs", "Attributes": {"VisibilityTimeout": "77"}})).await;
+    sqs(&f.client, "TagQueue", json!({"QueueUrl": "jobs", "Tags": {"team": "a"}})).await;
+    let to = f.now().await;
+    let history = format!("--key jobs --to {to}");
+    sqs(&f.client, "DeleteQueue", json!({"QueueUrl": "jobs"})).await;
+    assert_eq!(f.revert(&format!("{history} --dry-run")).await, json!({"created": 4}));
+    assert_eq!(f.revert(&format!("{history} --until {to}")).await, json!({"newer": 1}));
+
+    let until = f.now().await;
+    assert_eq!(f.revert(&history).await, json!({"created": 4}));
+    assert_eq!(f.consume("jobs", 9).await, [0, 1, 2]);
+    assert_eq!(f.revert(&history).await, json!({}));
+    let request = json!({"QueueUrl": "jobs", "AttributeNames": ["VisibilityTimeout"]});
+    assert_eq!(sqs(&f.client, "GetQueueAttributes", request).await["Attributes"]["VisibilityTimeout"], "77");
+    assert_eq!(sqs(&f.client, "ListQueueTags", json!({"QueueUrl": "jobs"})).await["Tags"], json!({"team": "a"}));
+
+    // A resumed revert must not undo a later deletion, and deliver the messages again.
+    sqs(&f.client, "DeleteQueue", json!({"QueueUrl": "jobs"})).await;
+    assert_eq!(f.revert(&format!("{history} --until {until}")).await, json!({"newer": 1}));
 }

@@ -1,4 +1,5 @@
-//! Returns the messages that a purge or a deletion has removed, or copies old messages into a queue.
+//! Returns the messages that a purge or a deletion has removed, or copies old messages into a queue. A deleted queue
+//! returns with them, in a new generation.
 //!
 //! A repeated step must not return a message twice, even if a consumer has already deleted it. So a step also writes a
 //! row for each returned message's id, in the target's generation. That row expires when the old message would have,
@@ -7,7 +8,7 @@
 use bytes::Bytes;
 use drover_kit::adapter::{Command, Job, Row, Txn};
 use drover_kit::objects::scan::{self, Position};
-use drover_kit::objects::{self as objects, Page, Pairs, Revert, RevertOutcome, RevertedObject, Snapshot};
+use drover_kit::objects::{self as objects, Difference, Page, Pairs, Revert, RevertOutcome, RevertedObject, Snapshot};
 use drover_types::protocols::SQS;
 use drover_types::{Reason, Timestamp};
 
@@ -20,8 +21,7 @@ use crate::sqs::rows::{self, Generation, Message, now_ms};
 
 /// The most rows that returning a message writes, including the queue's metadata row.
 const MESSAGE_ROWS: usize = 6;
-const NO_QUEUE: &str = "the queue to write does not exist, and a revert creates none; create it with CreateQueue, \
-                        and revert again for the messages";
+const NO_QUEUE: &str = "the queue to copy into does not exist; create it with CreateQueue, and revert again";
 const CONSUMED: &str = "the message was deleted by a consumer, moved or expired; to deliver it again, copy the old \
                         messages into another queue";
 
@@ -52,8 +52,12 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     .await?;
     messages.retain(|_, [_, later]| !is_intact || later.is_none());
 
+    let keys = [rows::tags_key(&queue.name), rows::echoed_key(&queue.name)];
+    let found = old.peek_many(&keys).await?;
+    let attributes = keys.into_iter().zip(found).filter_map(|(key, row)| Some((key, row?.value))).collect();
+
     let (meta, is_first) = (rows::meta_key(&target), position.start.is_empty());
-    let batch = Batch { revert: revert.clone(), old: queue, target, at_cutoff, messages, is_first, next };
+    let batch = Batch { revert: revert.clone(), old: queue, attributes, target, at_cutoff, messages, is_first, next };
     let (reports, next) = revert.commit(Job::new(Vec::new(), vec![meta], batch)).await?;
     Ok((reports, position.cursor(next)))
 }
@@ -80,6 +84,8 @@ async fn before_purge(revert: &Revert, old: &Queue) -> Result<Timestamp> {
 struct Batch {
     revert: Revert,
     old: Queue,
+    /// The keys and values of the old queue's tags and further attributes.
+    attributes: Vec<(Bytes, Bytes)>,
     target: Name,
     /// The target's generation at the cutoff. `None` if the target did not exist then, or the history does not reach
     /// that far.
@@ -95,7 +101,8 @@ impl Command<Page<RevertedObject>> for Batch {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> Call<'a, Page<RevertedObject>> {
         call(async move {
             let (outcome, note) = match Queue::find(txn, self.target.clone()).await? {
-                None => (RevertOutcome::Lost, NO_QUEUE),
+                None if self.revert.rename.is_some() => (RevertOutcome::Lost, NO_QUEUE),
+                None => return self.create(txn).await,
                 Some(queue) if queue.name.is_fifo() != self.old.name.is_fifo() => {
                     (RevertOutcome::Lost, "only one of the two queues is a FIFO queue; choose one of the same type")
                 }
@@ -110,6 +117,32 @@ impl Command<Page<RevertedObject>> for Batch {
 }
 
 impl Batch {
+    /// Creates the deleted queue again, and returns its messages.
+    async fn create(&self, txn: &mut Txn) -> Result<Page<RevertedObject>> {
+        let is_newer = txn.written_after(&[rows::meta_key(&self.target)], self.revert.target.at).await?[0];
+        let outcome = self.revert.decide(Difference::Missing, is_newer);
+        if outcome == RevertOutcome::Newer {
+            return Ok((vec![report(&self.old, outcome, "the queue was deleted after the cutoff")], None));
+        }
+        // The node moves dead letters with its own rights, so restoring a redrive policy needs the grant that setting it does.
+        if let Some(dead_letters) = self.old.meta.settings.dead_letter_queue() {
+            txn.check(&[], &[rows::queue_range(&dead_letters)]).await?;
+        }
+        let queue = Queue::new(txn, self.target.clone(), self.old.meta.settings.clone());
+        if self.revert.writes(outcome) {
+            queue.save(txn)?;
+            for (key, value) in &self.attributes {
+                txn.put(key.clone(), value.clone(), None)?;
+            }
+        }
+        let (mut reports, next) = self.write(txn, queue).await?;
+        // A dry run finds the queue missing in each of its steps.
+        if self.is_first {
+            reports.insert(0, report(&self.old, outcome, ""));
+        }
+        Ok((reports, next))
+    }
+
     async fn write(&self, txn: &mut Txn, mut queue: Queue) -> Result<Page<RevertedObject>> {
         let (is_copy, is_unpurged) = (self.revert.rename.is_some(), queue.meta.generation == self.old.meta.generation);
         let (mut reports, mut messages, mut keys, mut groups) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
