@@ -1,15 +1,18 @@
 // Starts the system's Chromium, and has what the tests share.
 
 const assert = require("node:assert/strict");
-const { execSync } = require("node:child_process");
+const { execFileSync, execSync } = require("node:child_process");
 const { X509Certificate, createHash } = require("node:crypto");
-const { readFileSync } = require("node:fs");
+const { once } = require("node:events");
+const { mkdirSync, mkdtempDisposableSync, readFileSync } = require("node:fs");
+const { tmpdir } = require("node:os");
+const { connect } = require("node:net");
 const { join } = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { chromium } = require("playwright-core");
 
 const TIMEOUT_MS = 120_000;
-const { SCREENSHOTS } = process.env;
+const { AUTHORITY, AWS, CERTIFICATE, REDIS, SCREENSHOTS } = process.env;
 
 /** Chromium logs every failed request. A 401 asks for the login, a 409 is a lost edit, and load causes the rest. */
 function isExpected(message) {
@@ -18,8 +21,17 @@ function isExpected(message) {
   return asksForLogin || isConflict || /status of 503|ERR_NETWORK_CHANGED/.test(message.text());
 }
 
-/** The browser resolves no names, and trusts the node's `certificate` file, if there is one. */
-exports.launch = (certificate) => {
+/** Imports `authority` into the certificate store of a user's `home`, as the manual says. Returns that user's environment. */
+function trust(authority, home) {
+  const store = join(home, ".pki/nssdb");
+  mkdirSync(store, { recursive: true });
+  execFileSync("certutil", ["-d", `sql:${store}`, "-N", "--empty-password"]);
+  execFileSync("certutil", ["-d", `sql:${store}`, "-A", "-t", "C,,", "-n", "drover", "-i", authority]);
+  return { ...process.env, HOME: home };
+}
+
+/** The browser resolves no names, and ignores errors of the node's `certificate` file, if there is one. */
+exports.launch = (certificate, env = process.env) => {
   const args = [
     "--disable-gpu",
     "--disable-quic",
@@ -30,7 +42,7 @@ exports.launch = (certificate) => {
     const key = new X509Certificate(readFileSync(certificate)).publicKey.export({ type: "spki", format: "der" });
     args.push(`--ignore-certificate-errors-spki-list=${createHash("sha256").update(key).digest("base64")}`);
   }
-  return chromium.launch({ executablePath: execSync("command -v chromium").toString().trim(), args });
+  return chromium.launch({ executablePath: execSync("command -v chromium").toString().trim(), args, env });
 };
 
 /** Serves the console's files from this checkout instead of the node. */
@@ -92,6 +104,29 @@ exports.api = (method, path, body) =>
     return response.json();
   });
 
+/** Sends an inline command to the Redis port. */
+exports.redis = async (line) => {
+  const socket = connect(...REDIS.split(":").reverse());
+  // eslint-disable-next-line no-restricted-properties -- This is a socket, not a document.
+  socket.write(`${line}\r\n`);
+  assert.doesNotMatch(String(await once(socket, "data")), /^-/);
+  socket.destroy();
+};
+
+/** Sends a request to another port, and returns the text of its successful response. */
+exports.send = async (address, request) => {
+  const response = await fetch(`http://${address}`, request);
+  const text = await response.text();
+  assert(response.ok, text);
+  return text;
+};
+
+/** Calls an operation of DynamoDB or SQS. */
+exports.aws = async (target, input) => {
+  const headers = { "X-Amz-Target": target, "Content-Type": "application/x-amz-json-1.0" };
+  return JSON.parse(await exports.send(AWS, { method: "POST", headers, body: JSON.stringify(input) }));
+};
+
 /** Lets the node complete the next request with this method and path, and drops its response. */
 exports.loseResponse = async (page, method, path) => {
   const matches = (url) => url.pathname === path;
@@ -106,7 +141,8 @@ exports.loseResponse = async (page, method, path) => {
 
 /** Runs a test on a new page, which must log no error but those that the test `provokes`. */
 exports.withPage = async (run, provokes = /^$/) => {
-  await using browser = await exports.launch(process.env.CERTIFICATE);
+  using home = mkdtempDisposableSync(join(tmpdir(), "drover-browser-"));
+  await using browser = await exports.launch(CERTIFICATE, AUTHORITY && trust(AUTHORITY, home.path));
   const page = await browser.newPage();
   page.setDefaultTimeout(TIMEOUT_MS);
   if (SCREENSHOTS) await exports.useCheckout(page);

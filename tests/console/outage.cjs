@@ -18,10 +18,12 @@ withPage(async (page) => {
   const { button, card, dialog, link } = partsOf(page);
   drover("drover put k old");
   drover(`drover backup create ${REPOSITORY} --label nightly`);
+  drover("drover feed read indexer --prefix k --drain");
   await page.goto(url);
   await page.getByLabel("Token").fill(TOKEN);
   await page.keyboard.press("Enter");
   await shows(card("Health"), "Nodes up 3 of 3");
+  await shows(card("Feeds"), /Breaks in State indexer .* [67] d \d+ h OK/);
   await link("Keys").click();
   await link("k").click();
   await button("Edit…").click();
@@ -37,8 +39,16 @@ withPage(async (page) => {
 
   await link("Overview").click();
   await shows(card("Resilience"), new RegExp(`ago nightly Next .*node ${leader}[^.]* Stale since`));
+  await shows(card("Feeds"), /^Feeds Feed /);
   const second = await kill();
-  await shows(card("Resilience"), /Last backup \d.* ago nightly Stale/);
+  await shows(card("Resilience"), /Survives Nothing: it is already without a majority.* ago nightly Stale since/);
+  await shows(card("Feeds"), /Stale since .* indexer/);
+  // The node still answers with what it knows, which must not make the values look newer.
+  const marks = () =>
+    Promise.all(["Resilience", "Feeds"].map((name) => card(name).getByText("Stale since").first().innerText()));
+  const before = await marks();
+  for (let round = 0; round < 2; round++) await page.waitForResponse(/backups\?stale=true/);
+  assert.deepEqual(await marks(), before);
   await screenshot(page, "outage");
 
   // A page that opens during the outage has seen nothing itself.

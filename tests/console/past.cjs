@@ -2,32 +2,10 @@
 // minute. The test `http::console` sets it up.
 
 const assert = require("node:assert/strict");
-const { once } = require("node:events");
-const { connect } = require("node:net");
-const { api, eventually, partsOf, paste, screenshot, shows, withPage } = require("./browser.cjs");
+const { api, aws, eventually, partsOf, paste, redis, screenshot, send, shows, withPage } = require("./browser.cjs");
 
-const { URL: url, REDIS, AWS, S3 } = process.env;
+const { URL: url, S3 } = process.env;
 const ITEM = JSON.stringify({ id: { S: "1" } });
-
-async function redis(line) {
-  const socket = connect(...REDIS.split(":").reverse());
-  // eslint-disable-next-line no-restricted-properties -- This is a socket, not a document.
-  socket.write(`${line}\r\n`);
-  assert.doesNotMatch(String(await once(socket, "data")), /^-/);
-  socket.destroy();
-}
-
-async function send(address, request) {
-  const response = await fetch(`http://${address}`, request);
-  const text = await response.text();
-  assert(response.ok, text);
-  return text;
-}
-
-async function aws(target, input) {
-  const headers = { "X-Amz-Target": target, "Content-Type": "application/x-amz-json-1.0" };
-  return JSON.parse(await send(AWS, { method: "POST", headers, body: JSON.stringify(input) }));
-}
 
 async function writeAll(value) {
   await redis(`LSET jobs 0 ${value}`);

@@ -20,4 +20,9 @@ withPage(async (page) => {
   await dialog.waitFor({ state: "hidden" });
   await page.goto(`${process.env.URL}#/moves`);
   await shows(card("Ended moves"), "1 Done");
+
+  // The move has ended well, so only one of its steps says that it failed.
+  await page.goto(`${process.env.URL}#/audit?search=fail`);
+  await shows(card("Audit log"), /move job 1 .* steps .* Failed/);
+  await screenshot(page, "audit-steps");
 });

@@ -114,30 +114,39 @@ async function dialogs(page) {
   await hasFocus("main");
 }
 
+/** The text of a table that lies outside the screen or its cell, or under another cell. Runs in the page. */
+function hiddenText(table) {
+  const cells = [...table.querySelectorAll("td")].map((cell) => ({ cell, box: cell.getBoundingClientRect() }));
+  const overlap = (one, other) =>
+    Math.min(one.right, other.right) - Math.max(one.left, other.left) > 1 &&
+    Math.min(one.bottom, other.bottom) - Math.max(one.top, other.top) > 1;
+  const isHidden = ({ cell, box }) =>
+    box.right > innerWidth ||
+    [cell, ...cell.querySelectorAll("*")].some(
+      (part) => part.clientWidth > 0 && part.scrollWidth > part.clientWidth + 1,
+    ) ||
+    cells.some((other) => other.cell !== cell && overlap(box, other.box));
+  return cells.filter(isHidden).map(({ cell }) => cell.textContent);
+}
+
 async function narrow(page) {
   const { card } = partsOf(page);
   await page.setViewportSize({ width: 390, height: 800 });
-  for (const [hash, title, action] of [
+  for (const [hash, title, text] of [
     ["nodes", "Nodes", "Explain"],
     ["nodes", "Groups", "Explain"],
     ["routes", "Routes", "Move…"],
     ["keyspaces", "Keyspaces", "Drop…"],
+    ["keys?keyspace=default", "Keys", "item-101"],
     ["keys?keyspace=default&key=item-100", "History", "Restore…"],
+    ["planner", "Policy", "group_bytes"],
+    ["audit", "Audit log", "create-keyspace"],
   ]) {
     await page.goto(`${url}#/${hash}`);
-    const row = card(title).getByRole("row").filter({ hasText: action }).first();
-    const parts = [row.getByRole("cell").first(), row.getByText(action, { exact: true })];
-    await row.waitFor();
-    for (const left of [10_000, 0]) {
-      await card(title)
-        .locator(".scroll")
-        .evaluate((table, left) => table.scrollTo({ left }), left);
-      const [first, last] = await Promise.all(parts.map((part) => part.boundingBox()));
-      assert(first.x >= 0 && last.x + last.width <= 390, `${title}: ${JSON.stringify([first, last])}`);
-      assert(last.x - first.x - first.width >= 80, `${title} has no space for its other columns`);
-    }
-    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
+    await card(title).getByRole("row").filter({ hasText: text }).first().waitFor();
     await screenshot(page, `narrow-${title}`);
+    assert.deepEqual(await card(title).getByRole("table").evaluate(hiddenText), [], title);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
   }
 }
 

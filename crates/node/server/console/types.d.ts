@@ -26,6 +26,8 @@ type Status = {
   refusals: string[];
   survives: { summary: string } | null;
   feeds: Feed[] | null;
+  /** The console adds this, and keeps it while the feeds cannot be read. */
+  lastFeeds?: { feeds: Feed[]; seenAt: number };
   healing: { down_nodes: { node_id: number; replace_in_ms: number | null }[]; under_replicated: Repair[] };
   nodes: NodeStatus[];
 };
@@ -34,11 +36,14 @@ type Feed = {
   owner: string | null;
   keyspace: string | null;
   lag_seconds: number;
+  breaks_in_seconds: number | null;
   initial: boolean;
   overdue: boolean;
   broken: string | null;
 };
 type LastBackup = { label: string; age_seconds: number; overdue: boolean; partial: boolean | null };
+/** `seenAt` is when a majority last confirmed them, if it has since the page opened. */
+type Backups = { repositories: LastBackup[]; seenAt?: number; isStale?: true };
 type Standby = {
   state: string;
   backup: string | null;

@@ -32,6 +32,11 @@ export function get(path) {
   return call("GET", path, {});
 }
 
+/** Whose a token is, without keeping it. @param {string} candidate @returns {Promise<Session>} */
+export function sessionOf(candidate) {
+  return call("GET", "/v1/session", { Authorization: `Bearer ${candidate}` });
+}
+
 /** @param {string} path @param {object} [body] @param {string} [key] Repeats of a request with one key apply once. */
 export function post(path, body, key = idempotencyKey()) {
   return call("POST", path, { "Content-Type": "application/json", "Idempotency-Key": key }, JSON.stringify(body));
@@ -58,7 +63,7 @@ export function idempotencyKey() {
 
 /** @param {string} method @param {string} path @param {Record<string, string>} headers @param {BodyInit} [body] */
 async function call(method, path, headers, body) {
-  if (token.get()) headers.Authorization = `Bearer ${token.get()}`;
+  if (token.get()) headers.Authorization ??= `Bearer ${token.get()}`;
   let response, json;
   try {
     response = await fetch(path, { method, headers, body, signal: AbortSignal.timeout(TIMEOUT_MS) });

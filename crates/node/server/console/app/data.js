@@ -88,10 +88,11 @@ export function pollSources() {
   inUse.clear();
 }
 
-/** Keeps the certificate of a node that has stopped reporting. @param {Status} [previous] */
+/** Keeps the feeds while they cannot be read, and the certificate of a node that has stopped reporting. @param {Status} [previous] */
 async function loadStatus(previous) {
   /** @type {Status} */
   const status = await get("/v1/status");
+  status.lastFeeds = status.feeds ? { feeds: status.feeds, seenAt: Date.now() } : previous?.lastFeeds;
   for (const node of status.nodes) {
     const reported = node.report?.next_certificate;
     const known = previous?.nodes.find((one) => one.node_id === node.node_id)?.lastCertificate;
@@ -100,9 +101,13 @@ async function loadStatus(previous) {
   return status;
 }
 
-/** Without a majority, asks for what the node itself knows. @returns {Promise<{repositories: LastBackup[], isStale?: true}>} */
-function loadBackups() {
-  return get("/v1/backups").catch(async () => ({ ...(await get("/v1/backups?stale=true")), isStale: true }));
+/** Without a majority, asks for what the node itself knows. @param {Backups} [previous] @returns {Promise<Backups>} */
+async function loadBackups(previous) {
+  try {
+    return { ...(await get("/v1/backups")), seenAt: Date.now() };
+  } catch {
+    return { ...(await get("/v1/backups?stale=true")), seenAt: previous?.seenAt, isStale: true };
+  }
 }
 
 /** Reads all events that the catalog keeps, unless none is new. @param {AuditLog} [previous] @returns {Promise<AuditLog>} */

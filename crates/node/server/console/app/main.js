@@ -17,7 +17,7 @@ import { nodesPage } from "../pages/nodes.js";
 import { overviewPage } from "../pages/overview.js";
 import { plannerPage } from "../pages/planner.js";
 import { routesPage } from "../pages/routes.js";
-import { closeDialog, drawDialog } from "../parts/dialog.js";
+import { drawDialog } from "../parts/dialog.js";
 import { badge, card, headline } from "../parts/widgets.js";
 
 /** @typedef {{hash: string, title: string, draw: (address: URLSearchParams) => Child}} Page */
@@ -77,11 +77,14 @@ function header(who, pages, current) {
   );
 }
 
+/** Why the user must log in, if so. */
+function refusal() {
+  return [401, 403].includes(session.error?.status ?? 0) ? session.error : undefined;
+}
+
 function frame() {
-  if (session.error?.status === 401 || session.error?.status === 403) {
-    closeDialog();
-    return loginPage(session.error);
-  }
+  const error = refusal();
+  if (error) return loginPage(error);
   if (!session.value)
     return h(
       "main.login",
@@ -112,7 +115,7 @@ document.addEventListener("redraw", () => {
   if (drawnPlace !== placeId()) enterPlace();
   drawnPlace = placeId();
   patch(app, frame());
-  drawDialog();
+  drawDialog(Boolean(refusal()));
   keepFocus();
   pollSources();
 });

@@ -5,7 +5,7 @@ import { h } from "../app/dom.js";
 import { count, dateTime, duration, number, rate } from "../app/format.js";
 import { readable } from "../app/keys.js";
 import { errors } from "../parts/ports.js";
-import { chosenOrder, orderBox, pagedTable, searchBox, searchText } from "../parts/paging.js";
+import { chosenOrder, matchesSearch, orderBox, pagedTable, searchBox } from "../parts/paging.js";
 import { badge, card, empty, notice } from "../parts/widgets.js";
 
 export function activityPage() {
@@ -56,12 +56,7 @@ function clientTable(value) {
 /** @param {SlowLog} log */
 function slowTable({ commands }) {
   if (commands.length === 0) return empty("The slow log is empty.");
-  const found = commands.filter(({ protocol, command, user, client_name, client_address, key }) =>
-    [protocol, command, user, client_name, client_address, key && readable(key)]
-      .join(" ")
-      .toLowerCase()
-      .includes(searchText().toLowerCase()),
-  );
+  const found = commands.filter((command) => matchesSearch(searchable(command)));
   if (found.length === 0) return empty(`No match in ${count(commands.length, "command")}.`);
   return pagedTable("page", found, [
     ["Time", (one) => h("span", {}, dateTime(one.at_unix_ms))],
@@ -73,6 +68,13 @@ function slowTable({ commands }) {
     ["Duration", (one) => h("b", {}, micros(one.duration_us)), "figure"],
     ["Where the time went", phases, "list"],
   ]);
+}
+
+/** @param {SlowCommand} slow */
+function searchable(slow) {
+  const { protocol, command, result, user, client_name, client_address, key } = slow;
+  const failure = result === "ok" ? "" : result.replace("_", " ");
+  return [protocol, command, failure, user, client_name, client_address, key && readable(key), phases(slow)].join(" ");
 }
 
 /** @param {SlowCommand} command */

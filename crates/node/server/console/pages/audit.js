@@ -4,7 +4,7 @@ import { audit } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { capitalize, count, dateTime, duration } from "../app/format.js";
 import { readable, visible } from "../app/keys.js";
-import { pagedTable, searchBox, searchText } from "../parts/paging.js";
+import { matchesSearch, pagedTable, searchBox } from "../parts/paging.js";
 import { plain } from "../parts/prose.js";
 import { badge, card, empty } from "../parts/widgets.js";
 
@@ -14,13 +14,13 @@ export function auditPage() {
 
 /** @param {AuditLog} log */
 function draw({ events }) {
-  const wanted = searchText().toLowerCase();
-  const found = events.filter(({ actor, action, subject, details }) =>
-    visible(`${actor} ${action} ${withKeys(subject)} ${withKeys(details)}`)
-      .toLowerCase()
-      .includes(wanted),
-  );
+  const found = events.filter((event) => matches(event) || event.steps?.some(matches));
   return found.length > 0 ? eventTable(found) : empty(`No match ${coverage(events)}.`);
+}
+
+/** @param {AuditEvent} event */
+function matches({ actor, action, subject, details }) {
+  return matchesSearch(visible(`${actor} ${action} ${withKeys(subject)} ${withKeys(details)}`));
 }
 
 /** Shows the quoted keys of an event as other pages do. @param {string} text */
@@ -45,8 +45,9 @@ export function eventTable(events) {
   ]);
 }
 
-/** @param {AuditEvent} move */
-function stepList({ seq, at_unix_ms, steps }) {
+/** It is open if only a step matches the filter. @param {AuditEvent} move */
+function stepList(move) {
+  const { seq, at_unix_ms, steps } = move;
   const line = (/** @type {AuditEvent} */ step) =>
     h(
       "li",
@@ -56,6 +57,11 @@ function stepList({ seq, at_unix_ms, steps }) {
     );
   return (
     steps &&
-    h("details.steps", { key: seq }, h("summary", {}, count(steps.length, "step")), h("ol", {}, steps.map(line)))
+    h(
+      "details.steps",
+      { key: seq, open: !matches(move) && "" },
+      h("summary", {}, count(steps.length, "step")),
+      h("ol", {}, steps.map(line)),
+    )
   );
 }

@@ -15,7 +15,7 @@ import { notice } from "./widgets.js";
 
 const ENTRY = "dialog";
 const element = /** @type {HTMLDialogElement} */ (document.getElementById("dialog"));
-/** @type {{draw?: () => Child, action?: Attempt, href?: string, hasText?: boolean, isClosing?: boolean}} */
+/** @type {{draw?: () => Child, action?: Attempt, href?: string, hasText?: boolean, isClosing?: boolean, isHidden?: boolean}} */
 let state = {};
 
 /** @param {string} title @param {() => Child} content @param {Attempt} [action] Keeps the dialog open while busy. */
@@ -30,15 +30,34 @@ export function openDialog(title, content, action) {
 
 /** Closes the dialog without asking. @param {string} [link] The page to show next. */
 export function closeDialog(link) {
-  if (!element.open || state.isClosing) return;
+  if (!hasDialog() || state.isClosing) return;
   state.isClosing = true;
   // Either step leaves the dialog's entry, and `popstate` then closes it.
   if (link) location.replace(link);
   else history.back();
 }
 
-export function drawDialog() {
-  patch(element, element.open && state.draw?.());
+/** Whether a dialog is open, even if it is hidden. */
+export function hasDialog() {
+  return element.open || Boolean(state.isHidden);
+}
+
+/** Forgets the dialog and its text, so that a reload need not ask. */
+export function discardDialog() {
+  state = {};
+  element.close();
+}
+
+/** A hidden dialog keeps its elements, and so all that the user has entered. @param {boolean} isHidden */
+export function drawDialog(isHidden) {
+  if (hasDialog() && isHidden !== Boolean(state.isHidden)) {
+    state.isHidden = isHidden;
+    if (isHidden) element.close();
+    else element.showModal();
+    // The login has dealt with that error.
+    if (state.action?.error?.status === 401) state.action.error = undefined;
+  }
+  if (!state.isHidden) patch(element, element.open && state.draw?.());
 }
 
 function mayClose() {
@@ -56,11 +75,11 @@ element.addEventListener("cancel", dismiss);
 // The browser lets a page refuse only the first of two cancel events, so Escape must not cause one.
 addEventListener("keydown", (event) => element.open && event.key === "Escape" && !event.isComposing && dismiss(event));
 addEventListener("beforeunload", (event) => {
-  if (element.open && state.hasText && !state.isClosing) event.preventDefault();
+  if (hasDialog() && state.hasText && !state.isClosing) event.preventDefault();
 });
 addEventListener("popstate", () => {
-  if (!element.open) return;
-  if (mayClose()) element.close();
+  if (!hasDialog()) return;
+  if (mayClose()) discardDialog();
   else history.pushState(ENTRY, "", state.href);
   redraw();
 });

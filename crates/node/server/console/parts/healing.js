@@ -1,13 +1,13 @@
 // The under-replicated groups and their repair. Groups whose repairs are at the same point share a row.
 
-import { status } from "../app/data.js";
+import { current, groups, status } from "../app/data.js";
 import { h } from "../app/dom.js";
 import { bytes, capitalize, count } from "../app/format.js";
 import { pagedTable } from "./paging.js";
 import { prose } from "./prose.js";
-import { badge, bar, card } from "./widgets.js";
+import { badge, bar, card, notice } from "./widgets.js";
 
-/** Absent while no group is under-replicated. */
+/** Absent while no group is under-replicated, and no repair has left a node behind. */
 export function repairCard() {
   const repairs = status.value?.healing.under_replicated ?? [];
   const alike = Map.groupBy(repairs, (one) => `${one.live_voters} ${one.voters} ${one.total_bytes} ${one.detail}`);
@@ -27,7 +27,22 @@ export function repairCard() {
       ],
     );
   const aside = h("span.muted", {}, count(repairs.length, "under-replicated group"));
-  return repairs.length > 0 && card("Repair", status, draw, { aside });
+  const ended = emptiedNodes().map((id) =>
+    notice(
+      "good",
+      `Node ${id} is down and holds no replicas, so no repair is left for it. If it is gone for good, run \`drover node remove ${id}\`.`,
+    ),
+  );
+  const content = () => [h("div", {}, ended), repairs.length > 0 && draw()];
+  return repairs.length + ended.length > 0 && card("Repair", status, content, { aside });
+}
+
+/** The nodes that are down, and that no group counts on any more. */
+function emptiedNodes() {
+  const down = status.value?.healing.down_nodes.map((node) => node.node_id) ?? [];
+  // Only a node that is down makes a page poll the groups for this.
+  const replicas = down.length > 0 ? current(groups)?.groups.flatMap((group) => group.replicas) : undefined;
+  return down.filter((id) => replicas?.every((replica) => replica.node_id !== id));
 }
 
 /** @param {Repair} repair */

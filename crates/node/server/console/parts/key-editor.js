@@ -7,6 +7,7 @@ import { dateTime } from "../app/format.js";
 import { contains, hasEscapes, meetsPrefix, readable, typedKey } from "../app/keys.js";
 import { keysLink, kvPath, readKey, unixMs, valueBytes, valueText } from "../app/kv.js";
 import { attempt, closeDialog, dialogFooter, openDialog } from "./dialog.js";
+import { draftBytes, draftOf, formatChooser, valueField, valueNotices } from "./value-field.js";
 import { field, notice } from "./widgets.js";
 
 /** @typedef {{key: string, value?: Uint8Array<ArrayBuffer>, ttlMs?: number, form?: string}} Write Without a value, it deletes the key. `form` is what the user had entered. */
@@ -31,14 +32,10 @@ export function createButton(place, prefix) {
 export function openEditor(target, from) {
   const { reading } = target;
   const isRestore = from?.commit_ts !== reading?.version?.commit_ts;
-  // A text area would turn a carriage return into a line feed.
-  const isHex = from !== undefined && (from.value?.includes("\r") ?? true);
-  const initial = isHex
-    ? Array.from(valueBytes(from), (byte) => byte.toString(16).padStart(2, "0")).join(" ")
-    : (from?.value ?? "");
+  const draft = draftOf(from);
   const name = readable(target.key);
-  /** `seconds` stays undefined until the user changes the expiry. @type {{name: string, isEscaped: boolean, text: string, seconds?: string}} */
-  const form = { name, isEscaped: hasEscapes(name), text: initial };
+  /** `seconds` stays undefined until the user changes the expiry. @type {{name: string, isEscaped: boolean, seconds?: string}} */
+  const form = { name, isEscaped: hasEscapes(name) };
   /** @type {Edit} */
   const edit = { busy: false, sent: [] };
 
@@ -49,15 +46,13 @@ export function openEditor(target, from) {
     const seen = conflict() ?? reading;
     return seen && timeToLive((!isRestore && seen.version) || from, clock(seen));
   };
-  const digits = () => form.text.replace(/\s/g, "");
-  const isMalformed = () => isHex && (digits().length % 2 === 1 || /[^\da-f]/i.test(digits()));
   const onsubmit = (/** @type {Event} */ event) => {
     event.preventDefault();
-    if (isMalformed()) return;
-    const value = valueBytes(isHex ? { value_hex: digits() } : { value: form.text });
+    const value = draftBytes(draft);
+    if (!value) return;
     const ttlMs =
       form.seconds === undefined ? keptTtlMs((seen) => Date.now() + seen.aheadMs) : 1000 * Number(form.seconds);
-    compareAndSet(target, edit, { key: key(), value, ttlMs, form: JSON.stringify(form) });
+    compareAndSet(target, edit, { key: key(), value, ttlMs, form: JSON.stringify([form, value.join()]) });
   };
 
   const into =
@@ -85,6 +80,7 @@ export function openEditor(target, from) {
         placeholder: "never",
         oninput: into("seconds"),
       }),
+      formatChooser(draft),
       !reading &&
         hasEscapes(form.name) &&
         h(
@@ -93,24 +89,14 @@ export function openEditor(target, from) {
           h("input", { type: "checkbox", checked: form.isEscaped, oninput: into("isEscaped") }),
           "Read \\xNN in the name as a byte, and \\\\ as a backslash",
         ),
-      h(
-        "label.whole",
-        {},
-        isHex ? "Value in hexadecimal" : "Value",
-        h(
-          "textarea.mono",
-          { rows: 12, spellcheck: "false", autofocus: Boolean(reading), oninput: into("text") },
-          initial,
-        ),
-      ),
+      valueField(draft, Boolean(reading)),
     );
   const draw = () =>
     h(
       "form",
       { onsubmit },
       fields(),
-      isMalformed() && notice("bad", "Enter pairs of hexadecimal digits."),
-      isBrokenJson(form.text) && notice("warn", "This is not valid JSON. It is saved as it is."),
+      valueNotices(draft),
       conflictNotice(edit, key(), !reading),
       dialogFooter(edit, h("button.primary", { class: conflict() && "bad" }, conflict() ? "Save anyway" : "Save")),
     );
@@ -182,14 +168,4 @@ function conflictNotice(edit, key, isNew = false) {
   const cause = isNew ? "This key already exists, and has" : "Another write came first, and the key now has";
   const found = version ? `${cause} the value below${expiry}.` : "The key was deleted or has expired.";
   return h("div", {}, notice("bad", `This attempt changed nothing. ${found}`), version && valueBlock(version));
-}
-
-/** @param {string} text */
-function isBrokenJson(text) {
-  try {
-    if (text.startsWith("{")) JSON.parse(text);
-    return false;
-  } catch {
-    return true;
-  }
 }

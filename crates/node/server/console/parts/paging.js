@@ -15,6 +15,11 @@ export function searchText() {
   return parameters().get("search") ?? "";
 }
 
+/** A filter must cover all the text that a row can show. @param {string} text */
+export function matchesSearch(text) {
+  return text.toLowerCase().includes(searchText().toLowerCase());
+}
+
 /** @param {string} label */
 export function searchBox(label) {
   const oninput = (/** @type {{target: HTMLInputElement}} */ { target }) =>

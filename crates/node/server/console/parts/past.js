@@ -94,7 +94,7 @@ export function pastBanner(place, target, state) {
 /** @param {Place} place @param {boolean} overwrites @param {boolean} isAbsent */
 function effect({ grants }, overwrites, isAbsent) {
   if (grants.protocol === "sqs") {
-    return "This command returns only the messages that a later purge, or the deletion of their queue, removed. It cannot return a message that a consumer deleted.";
+    return "This command returns only the messages that a later purge, or the deletion of their queue, removed. A deleted queue returns too. It cannot return a message that a consumer deleted.";
   }
   if (isAbsent) return "It did not exist then, so this command deletes it. It asks first.";
   return overwrites

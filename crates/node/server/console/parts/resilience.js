@@ -3,10 +3,10 @@
 
 import { backups, standby, status } from "../app/data.js";
 import { h } from "../app/dom.js";
-import { capitalize, dateTime, duration, number, time } from "../app/format.js";
+import { capitalize, dateTime, duration, number } from "../app/format.js";
 import { unixMs } from "../app/kv.js";
 import { moment } from "./prose.js";
-import { badge, card, facts } from "./widgets.js";
+import { badge, card, facts, staleBadge } from "./widgets.js";
 
 export function resilienceCard() {
   return card("Resilience", status, (report) =>
@@ -42,7 +42,7 @@ export function standbyCard() {
 function lastBackups() {
   const { value, problem, updatedAt } = backups;
   if (!value) return problem ? h("span", { title: problem }, "Not available") : number(null);
-  const stale = problem ? staleBadge(updatedAt) : value.isStale && badge("Stale", "warn");
+  const stale = (problem || value.isStale) && staleBadge(value.seenAt);
   if (value.repositories.length === 0) return detailed("None recorded", "", stale);
   const line = (/** @type {LastBackup} */ { label, age_seconds, overdue, partial }) => {
     const seconds = Math.max(age_seconds + Math.floor((Date.now() - updatedAt) / 1000), 1);
@@ -73,11 +73,6 @@ function nextCertificate({ nodes }) {
       : detailed(`${duration(-next.left)} ago`, where, [badge("Expired", "bad"), stale]),
     nodes.filter((node) => !node.report && node.node_id !== next.node_id).map(silent),
   ];
-}
-
-/** @param {number} seenAt */
-function staleBadge(seenAt) {
-  return badge(`Stale since ${time(seenAt)}`, "warn");
 }
 
 /** @param {string} text @param {string} detail @param {Child} [flag] */

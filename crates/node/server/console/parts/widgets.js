@@ -38,6 +38,11 @@ export function staleness(source, isPartial = false) {
   return notice("warn", capitalize(`${isPartial ? "some figures are " : ""}${state}: ${source.problem}`));
 }
 
+/** @param {number} [seenAt] When the value was last known to be current. */
+export function staleBadge(seenAt) {
+  return badge(seenAt ? `Stale since ${time(seenAt)}` : "Stale", "warn");
+}
+
 /** @param {string} tone @param {string} text */
 export function notice(tone, text) {
   return h("p.notice", { class: tone, role: tone === "bad" && "alert" }, prose(text));
@@ -114,10 +119,17 @@ export function readLimits({ max_pause_ms: pause, max_bytes_per_second: mebibyte
   };
 }
 
-/** When it scrolls sideways, its first column and one of the class `action` stay in view. @template T @param {T[]} rows @param {Column<T>[]} columns */
+/**
+ * When it scrolls sideways, its first column and one of the class `action` stay in view. Those would cover the others on
+ * a narrow screen, so there each row wraps instead, and its cells repeat their titles.
+ * @template T
+ * @param {T[]} rows
+ * @param {Column<T>[]} columns
+ */
 export function table(rows, columns) {
   const titles = columns.map(([title, , style]) => h("th", { class: style, scope: "col" }, title));
-  const cells = (/** @type {T} */ row) => columns.map(([, cell, style]) => h("td", { class: style }, cell(row)));
+  const cells = (/** @type {T} */ row) =>
+    columns.map(([title, cell, style]) => h("td", { class: style, "data-title": title }, cell(row)));
   return h(
     "div.scroll",
     {},

@@ -55,6 +55,7 @@ static ASSETS: &[(&str, &str)] = embed![
     "parts/prose.js",
     "parts/resilience.js",
     "parts/route.js",
+    "parts/value-field.js",
     "parts/widgets.js",
 ];
 

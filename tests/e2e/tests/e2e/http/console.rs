@@ -206,3 +206,47 @@ async fn a_browser_follows_the_replacement_of_a_dead_node() {
     cluster.node(NodeId(3)).kill().unwrap();
     assert_passes(&mut browser(&cluster, NodeId(1), "repair.cjs")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_dialog_warns_of_what_is_final_and_changes_only_the_keyspace_that_it_showed() {
+    passes_on_one_node("confirm.cjs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_editor_takes_a_value_as_text_in_hexadecimal_or_from_a_file() {
+    passes_on_one_node("values.cjs").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_browser_that_trusts_the_ca_keeps_typed_text_for_the_same_user_through_a_login() {
+    let (cluster, _root) = secure_node().await;
+    let mut browser = browser(&cluster, NodeId(1), "login.cjs");
+    browser.env_remove("CERTIFICATE").env("AUTHORITY", cluster.certs_dir().unwrap().join("ca.crt"));
+    assert_passes(&mut browser).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_plan_is_shown_as_a_plan_and_a_transfer_of_leadership_as_no_problem() {
+    let mut cluster = Cluster::builder().data_groups(4).set("statistics.window_ms", "1s").start().await.unwrap();
+    all_can_move(&cluster.client().await.unwrap().with_deadline(TIMEOUT)).await;
+    let cli = Cli::of(&cluster);
+    for line in ["pause", "set mode full", "set interval 300ms", "set leader_cooldown 1s"] {
+        assert_eq!(cli.run(&format!("balance {line} --timeout 1m")).await.code, 0, "{line}");
+    }
+    cluster.add_node(None).await.unwrap();
+    assert_passes(&mut browser(&cluster, NodeId(1), "reasons.cjs")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_printed_reverts_of_a_deleted_queue_and_of_an_empty_name_work() {
+    let cluster = with_all_ports(Cluster::builder().nodes(1).data_groups(1)).start().await.unwrap();
+    wait_all_serving(&cluster).await;
+    let node = &cluster.nodes()[0];
+    let mut browser = browser(&cluster, NodeId(1), "reverts.cjs");
+    assert_passes(browser.env("REDIS", node.redis_address()).env("AWS", node.aws_address())).await;
+}
