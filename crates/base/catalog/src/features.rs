@@ -27,6 +27,8 @@ pub const LEADERSHIP_MARKS: Version = V0_8;
 pub const VOTE_COUNTS: Version = V0_8;
 /// Redis recognizes the popped jobs of Celery, Sidekiq and RQ, and redelivers them without a setting.
 pub const REDIS_AUTO_REDELIVERY: Version = V0_8;
+/// Redis also recognizes the jobs of Huey, Resque and taskiq, and its nodes report their failures to each other.
+pub const REDIS_MORE_REDELIVERY: Version = Version::new(0, 9);
 /// A prepare locks a key that its transaction has not read, even if that has a newer version. A transaction can
 /// also increment a key.
 pub const BLIND_PREPARES: Version = V0_8;

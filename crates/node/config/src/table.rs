@@ -545,7 +545,7 @@ group = 3
         /// Keyspace of database 0; database N uses this name with `-N`. Defaults to `redis`.
         "keyspace" => keyspace: Option<KeyspaceName>;
         /// Lists whose popped elements return if their delivery fails, such as `auto,emails*`. `auto` stands for the jobs
-        /// in the usual queues of Celery, Sidekiq and RQ, and `none` for nothing. Use the same value on all nodes.
+        /// in the usual queues of known job libraries, and `none` for nothing. Use the same value on all nodes.
         "redeliver" => redeliver: KeyPatterns, default "auto";
         /// Lists, sorted sets and streams that get backlog metrics, such as `celery,queue:*`. Monitors see their names.
         "queues" => queues: KeyPatterns;

@@ -38,6 +38,8 @@ pub(crate) struct Client {
     pub is_sentinel: Option<bool>,
     /// Whether it has sent `PING`, as Celery does before it pops, and `redis-cli` does not.
     pub has_pinged: bool,
+    /// Whether `QUIT` is why it is `killed`.
+    pub has_quit: bool,
     /// The retry of a job that it has left waiting for space. It gets no further replies.
     pub held_command: Option<Vec<Bytes>>,
     pub pipeline: Pipeline,
@@ -100,6 +102,7 @@ impl Client {
             deliveries: Arc::default(),
             is_sentinel: None,
             has_pinged: false,
+            has_quit: false,
             held_command: None,
             pipeline: Pipeline::default(),
             poll: None,

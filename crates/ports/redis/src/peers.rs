@@ -10,6 +10,7 @@ use drover_types::{Error, NodeId, Reason};
 use prost::{Message, Oneof};
 
 use crate::dispatch::Claim;
+use crate::redeliver::task;
 use crate::{Node, pubsub, script, sentinel, tracking};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,7 +39,7 @@ pub(crate) enum Question {
     /// The answer is the number of bytes that were paid.
     #[prost(message, tag = "7")]
     Claim(Claim),
-    /// The answer is how many microseconds ago Celery stored this delivery tag.
+    /// The answer is how many microseconds ago Celery stored this delivery tag, or `u64::MAX`.
     #[prost(bytes, tag = "8")]
     StoredTag(Vec<u8>),
     /// The answer is whether the node has read `notify-keyspace-events` again.
@@ -47,6 +48,9 @@ pub(crate) enum Question {
     /// The answer is whether the target exists.
     #[prost(message, tag = "10")]
     Invalidate(tracking::Delivery),
+    /// The answer is a [`task::Report`]. It replaces `StoredTag` from cluster version 0.9.
+    #[prost(message, tag = "11")]
+    Task(task::Tags),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -65,7 +69,7 @@ pub(crate) struct Unblock {
 
 #[derive(Clone, PartialEq, Message)]
 struct Request {
-    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Question", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     question: Option<Question>,
 }
 
@@ -90,7 +94,10 @@ pub(crate) async fn answer(node: &Node, from: NodeId, request: Bytes) -> Result<
         Question::KillScript(()) => script::kill::here().encode_to_vec(),
         Question::Sentinel(report) => sentinel::answer(node, &report).encode_to_vec(),
         Question::Claim(claim) => node.space.answer(&claim).encode_to_vec(),
-        Question::StoredTag(tag) => node.redelivery.stored_tags.age_us(&tag).encode_to_vec(),
+        Question::StoredTag(tag) => {
+            node.redelivery.stored_tags.stored_at(&tag).map_or(u64::MAX, task::age_us).encode_to_vec()
+        }
+        Question::Task(tags) => task::Report::of(node, &tags).encode_to_vec(),
         Question::ReloadNotifications(()) => {
             // The background task retries if this read fails or is cancelled.
             node.notifications.may_be_stale.notify_one();
@@ -125,6 +132,7 @@ mod tests {
             (Question::Sentinel(sentinel::Report::default()), b"\x32\0"),
             (Question::ReloadNotifications(()), b"\x4a\0"),
             (Question::StoredTag(vec![7]), b"\x42\x01\x07"),
+            (Question::Task(task::Tags { tag: vec![7], previous: vec![8] }), b"\x5a\x06\x0a\x01\x07\x12\x01\x08"),
             (
                 Question::Claim(Claim {
                     keyspace: 1,

@@ -51,6 +51,14 @@ pub(crate) async fn run(client: &mut Client, command: Vec<Bytes>) -> Result<Repl
     if client.has_pinged && command[0].eq_ignore_ascii_case(b"brpop") {
         client.deliveries.note_task(&reply);
     }
+    // A client that stops sending while it blocks has given up, although a proxy may still accept the reply. And one
+    // whose pipeline gets no last reply may discard the earlier ones.
+    let is_killed = client.killed.is_cancelled();
+    let has_given_up = client.left.is_cancelled() && !is_killed;
+    let is_abandoned = if reply == NO_REPLY { is_killed } else { has_given_up };
+    if is_abandoned {
+        client.deliveries.abandon_unsent();
+    }
     if reply == Reply::NullArray {
         client.poll = poll.or_else(|| Poll::of(client, &command));
     } else if reply == NO_REPLY {

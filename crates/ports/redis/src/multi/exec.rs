@@ -24,11 +24,18 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
     let queue = client.multi.queue.take().ok_or(Error::fixed("ERR EXEC without MULTI"))?;
     let Multi { has_failed, watches, charge: _charge, .. } = std::mem::take(&mut client.multi);
     if has_failed {
+        client.node.redelivery.note_refusal();
         return Err(Error::fixed("EXECABORT Transaction discarded because of previous errors."));
     }
     if let Some((key, _)) = queue.iter().find_map(|(spec, command)| spec.keys(command).next()) {
         drover_front::trace::key(key);
     }
+    let stored_tag = match &queue[..] {
+        [(_, first), (_, second)] if client.node.redelivery.is_on() => {
+            client.node.redelivery.stored_tags.note_transaction(first, second)
+        }
+        _ => None,
+    };
     let result = loop {
         let result = commit(client, watches.clone(), &queue).await;
         let wait = if Wait::has_stopped(&result) { dispatch::end_step(client, false) } else { None };
@@ -40,8 +47,10 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
         Reply::Array(replies) => replies.into_iter(),
         refusal => return Ok(refusal),
     };
-    if let (true, [(_, first), (_, second)]) = (client.node.redelivery.is_on(), &queue[..]) {
-        client.node.redelivery.stored_tags.note(first, second);
+    if let Some(tag) = stored_tag
+        && !committed.as_slice().iter().any(|reply| matches!(reply, Reply::Error(_)))
+    {
+        client.node.redelivery.stored_tags.note_stored(tag);
     }
     let has_data = committed.len() > 0;
     // Connection commands run after the commit, because a conflict would run them twice. Those that can be queued

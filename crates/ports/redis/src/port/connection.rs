@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_resp::Limit;
 use futures::FutureExt;
-use tokio::time::timeout;
+use tokio::task::unconstrained;
+use tokio::time::{timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::socket::Socket;
-use super::{End, Limits, NO_MEMORY, SLOW_CLIENT};
+use super::{End, HANDSHAKE_TIMEOUT, Limits, NO_MEMORY, SLOW_CLIENT};
 use crate::registry::Entry;
 use crate::statistics::Call;
 use crate::{Client, Reply, Result, dispatch, table, tracking};
@@ -21,6 +22,9 @@ use crate::{Client, Reply, Result, dispatch, table, tracking};
 const KEPT_COMMANDS: usize = 16;
 /// How long a pipeline runs before its task yields. Commands that need no storage would otherwise never yield.
 const TIME_SLICE: Duration = Duration::from_millis(1);
+/// How long after a pop's reply a stopping node still listens to the client. RQ, Huey and Resque send a command within
+/// this time, and drop the job if it fails.
+const REACTION_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Connection<'a> {
     client: Client,
@@ -40,11 +44,49 @@ impl<'a> Connection<'a> {
         Self { client, socket, limits, commands: VecDeque::new(), calls: VecDeque::new(), entry, left }
     }
 
-    pub async fn run(mut self) -> Result<!, End> {
+    pub async fn run(mut self, stopping: &CancellationToken) -> Result<!, End> {
+        let Err(end) = self.serve_all().await;
+        let has_pops = self.client.deliveries.has_unsent() || self.client.deliveries.last_sent_at().is_some();
+        if matches!(end, End::Closed) && has_pops {
+            return Box::pin(self.finish_with_pops(stopping)).await;
+        }
+        Err(end)
+    }
+
+    /// Sends the last replies of a connection that has unconfirmed pops, and finds out how it ends.
+    async fn finish_with_pops(&mut self, stopping: &CancellationToken) -> Result<!, End> {
+        // A killed connection's flush gives up as soon as it is pending, so a used-up time slice must not interrupt it.
+        unconstrained(self.flush()).await?;
+        if self.client.has_quit || self.socket.input.offset().is_none() {
+            return Err(End::ClosingWithPops);
+        }
+        // A client whose pipeline is cut short may discard the replies that it has.
+        let is_orderly_stop = stopping.is_cancelled() && self.commands.is_empty();
+        let sent_at = self.client.deliveries.last_sent_at().filter(|_| is_orderly_stop).ok_or(End::Closed)?;
+        if sent_at.elapsed() >= REACTION_TIME {
+            return Err(End::StoppingWithPops);
+        }
+        let next = self.socket.input.receive(&mut self.commands, Limit::Bytes(self.limits.command_bytes));
+        Err(match timeout_at(sent_at + REACTION_TIME, next).await {
+            Err(_) => End::StoppingWithPops,
+            Ok(Err(End::Closed)) => End::ClosingWithPops,
+            Ok(Err(end)) => end,
+            // These commands will not run. Only a worker that asks for its next job no longer needs the node for this one.
+            Ok(Ok(())) => {
+                let is_pop = |name: &[u8]| table::find(name).is_some_and(|spec| spec.has(table::Flag::Redelivers));
+                if self.commands.iter().all(|command| is_pop(&command[0])) {
+                    self.client.deliveries.confirm(self.socket.input.command_offset());
+                }
+                End::Closed
+            }
+        })
+    }
+
+    async fn serve_all(&mut self) -> Result<!, End> {
         loop {
             // The timeout may cancel a running command. That is safe, because an unauthenticated one reaches no data.
             let authenticating = timeout(self.limits.handshake_timeout, self.serve(Limit::Unauthenticated));
-            authenticating.await.map_err(|_| End::Cut("handshake_timeout"))??;
+            authenticating.await.map_err(|_| End::Cut(HANDSHAKE_TIMEOUT))??;
             self.serve(Limit::Bytes(self.limits.command_bytes)).await?;
         }
     }
@@ -88,8 +130,9 @@ impl<'a> Connection<'a> {
     async fn flush(&mut self) -> Result<(), End> {
         let unread = self.client.deliveries.has_unsent().then(|| self.socket.input.catch_up(&self.left));
         self.socket.flush(&self.entry, &self.left).await?;
-        if let Some((unread, offset)) = unread.zip(self.socket.input.offset()) {
-            self.client.deliveries.mark_sent(offset + unread);
+        if let Some(unread) = unread {
+            // After the end of the input, only the close can confirm them.
+            self.client.deliveries.mark_sent(self.socket.input.offset().map_or(u64::MAX, |offset| offset + unread));
         }
         Ok(())
     }

@@ -15,11 +15,12 @@ use drover_tls::Protocol;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::closing::close_cleanly;
+use super::closing::{closes_cleanly, has_received_all};
 use super::connection::Connection;
 use super::socket::Socket;
-use super::{End, Server, Stream};
-use crate::{Client, Error};
+use super::{End, HANDSHAKE_TIMEOUT, PROTOCOL_ERROR, Server, Stream};
+use crate::redeliver::{Deliveries, Ending};
+use crate::{Client, Error, Node};
 
 /// How long a connection waits for a starting node.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
@@ -47,7 +48,7 @@ pub(super) async fn serve(server: Arc<Server>, tcp: TcpStream, slot: Slot) {
 async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
     let (stream, opened) = match server.listener.stopping().run_until_cancelled(open(server, tcp)).await {
         Some(Ok(opened)) => opened,
-        Some(Err(end)) => return count(slot, &end),
+        Some(Err(end)) => return count(server, slot, &end),
         None => return,
     };
     let _counted = (!opened.info.is_tls).then(|| server.metrics.tls.plaintext());
@@ -66,18 +67,46 @@ async fn run(server: &Server, tcp: TcpStream, slot: &Arc<Slot>) {
         });
         stream.supervise(serving).await.unwrap_or(Err(End::Cut("paused")))
     };
-    count(slot, &end);
-    let is_finished = matches!(end, End::Closed) && socket.input.offset().is_none() && socket.output.is_flushed();
-    let Some(deliveries) = deliveries.filter(|deliveries| is_finished && deliveries.is_confirmed_by_close()) else {
-        return socket.close(end).await;
-    };
-    drop(socket);
-    if let Some(tcp) = stream.into_inner().and_then(drover_tls::Stream::into_tcp)
-        && let Some(node) = server.node.get()
-        && close_cleanly(tcp, node.host.max_clients(), server.listener.stopping()).await
-    {
-        Box::pin(deliveries.confirm_by_close(node)).await;
+    count(server, slot, &end);
+    match deliveries.filter(|deliveries| deliveries.last_sent_at().is_some()).zip(server.node.get()) {
+        Some((deliveries, node)) => Box::pin(close_with_pops(server, node, socket, stream, end, &deliveries)).await,
+        None => socket.close(end).await,
     }
+}
+
+/// Closes a connection that has unconfirmed pops, and confirms them if the client has their elements.
+async fn close_with_pops(
+    server: &Server,
+    node: &Node,
+    socket: Socket,
+    stream: Stream,
+    end: End,
+    deliveries: &Deliveries,
+) {
+    let stopping = server.listener.stopping();
+    // A worker may have closed because the stop broke another of its connections.
+    let closed = if stopping.is_cancelled() { Ending::Stopped } else { Ending::Closed };
+    let into_tcp = |socket: Socket| {
+        drop(socket);
+        stream.into_inner().and_then(drover_tls::Stream::into_tcp)
+    };
+    let ending = match end {
+        End::ClosingWithPops if !deliveries.has_seen_outage() => match into_tcp(socket) {
+            Some(tcp) if closes_cleanly(&tcp, node.host.max_clients(), stopping).await => closed,
+            _ => Ending::Failed,
+        },
+        End::StoppingWithPops => match into_tcp(socket) {
+            Some(tcp) if has_received_all(&tcp) => Ending::Stopped,
+            _ => Ending::Failed,
+        },
+        _ => {
+            // A remaining clone of the stream would keep the socket open.
+            drop(into_tcp);
+            socket.close(end).await;
+            Ending::Failed
+        }
+    };
+    deliveries.conclude(node, ending).await;
 }
 
 /// Runs a client's commands. Drops them if it leaves while they wait for the cluster, or they would run after the outage.
@@ -87,7 +116,7 @@ async fn serve_client(server: &Server, client: Client, socket: &mut Socket, stre
     let abandoned = poll_fn(|cx| if node.contact.delays(&entry) { stream.poll_end(cx) } else { Poll::Pending });
     tokio::select! {
         biased;
-        ended = Connection::new(client, socket, server.limits).run() => ended,
+        ended = Connection::new(client, socket, server.limits).run(server.listener.stopping()) => ended,
         () = abandoned => Err(End::Cut("cut_off")),
     }
 }
@@ -102,10 +131,14 @@ async fn refuse_temporarily(socket: &mut Socket, cause: &'static str, error: Err
     }
 }
 
-fn count(slot: &Slot, end: &End) {
+fn count(server: &Server, slot: &Slot, end: &End) {
     if let End::Cut(cause) | End::Refused(cause, _) = end {
         tracing::debug!(cause, "closing a connection");
         slot.record_close(cause);
+        // These two are typical of port scanners and health checks, which store no tasks.
+        if let Some(node) = server.node.get().filter(|_| ![HANDSHAKE_TIMEOUT, PROTOCOL_ERROR].contains(cause)) {
+            node.redelivery.note_refusal();
+        }
     }
 }
 
@@ -118,7 +151,7 @@ async fn open(server: &Server, tcp: TcpStream) -> Result<(Stream, Opened), End> 
     }
     let local = tcp.local_addr()?;
     let accepted = timeout(server.limits.handshake_timeout, server.acceptor.accept(tcp, Protocol::Resp)).await;
-    let (stream, info) = accepted.map_err(|_| End::Cut("handshake_timeout"))??;
+    let (stream, info) = accepted.map_err(|_| End::Cut(HANDSHAKE_TIMEOUT))??;
     Ok((Stream::for_pipelines(stream), Opened { info, local, wants_tls: first == [HANDSHAKE_RECORD] }))
 }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::budget::InputBudget;
 use super::progress::ProgressTimer;
 use super::read_ahead::ReadAhead;
-use super::{End, Limits, NO_MEMORY, SLOW_CLIENT, Stream};
+use super::{End, Limits, NO_MEMORY, PROTOCOL_ERROR, SLOW_CLIENT, Stream};
 use crate::Error;
 
 pub(super) const READ_BYTES: usize = 16 << 10;
@@ -151,7 +151,7 @@ impl Input {
 
     async fn wait_for_bytes(&mut self) -> Result<(), End> {
         if let Some(error) = &self.malformed {
-            return Err(End::Refused("protocol_error", Error::new(error)));
+            return Err(End::Refused(PROTOCOL_ERROR, Error::new(error)));
         }
         if self.buffer.has_ended && self.buffer.ahead.bytes() == 0 {
             return Err(End::Closed);

@@ -76,11 +76,19 @@ struct Limits {
 pub(crate) const SLOW_CLIENT: &str = "slow_client";
 /// The metric label of a client whose command finds no memory.
 const NO_MEMORY: &str = "memory";
+/// The metric label of a client that does not log in or finish its TLS handshake in time.
+const HANDSHAKE_TIMEOUT: &str = "handshake_timeout";
+/// The metric label of a client that does not speak Redis's protocol.
+const PROTOCOL_ERROR: &str = "protocol_error";
 
 /// Why a connection ends.
 enum End {
     /// The client left or was killed, or the node is stopping.
     Closed,
+    /// The client has finished sending, and has not confirmed some pops. Its close may do so.
+    ClosingWithPops,
+    /// The node is stopping, and the client has been silent since some pops that it has not confirmed.
+    StoppingWithPops,
     /// The node closes it for a cause, which is a metric label.
     Cut(&'static str),
     /// Like `Cut`, with an error as the reply to the next command, which has not run.

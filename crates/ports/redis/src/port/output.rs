@@ -58,10 +58,6 @@ impl Output {
         self.queued_bytes >= WRITE_BYTES
     }
 
-    pub fn is_flushed(&self) -> bool {
-        self.queued_bytes == 0
-    }
-
     pub fn blocks_others(&self) -> bool {
         !self.charges.is_empty() && (self.memory.are_responses_exhausted() || self.memory.are_requests_exhausted())
     }

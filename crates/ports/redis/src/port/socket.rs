@@ -110,7 +110,7 @@ impl Socket {
         match end {
             End::Cut(SLOW_CLIENT) => return,
             End::Refused(_, error) => output.push(error.into(), Protocol::Resp2),
-            End::Closed | End::Cut(_) => {}
+            End::Closed | End::ClosingWithPops | End::StoppingWithPops | End::Cut(_) => {}
         }
         if let Ok(Ok(())) = timeout(LINGER, output.close()).await {
             // Closing with unread input resets the connection, which would hide those replies.

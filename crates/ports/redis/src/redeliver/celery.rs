@@ -1,80 +1,155 @@
-//! Decides whether Celery still had its last task when it closed a connection.
+//! Recognizes Celery's tasks, and remembers which of them its workers have stored through this node.
 //!
-//! Its library, Kombu, stores each popped task in the hash `unacked`, through another connection and so perhaps another
-//! node. If that fails, it drops the task and closes cleanly, just as it does when it shuts down. The hash cannot tell
-//! the two apart, because a task also leaves it when it is acknowledged. So nodes remember the tags that they stored.
+//! Celery's library, Kombu, stores each popped task in the hash `unacked`, under its *delivery tag*. It does so through
+//! another connection, and so perhaps another node. The hash cannot say whether that has happened, because a task
+//! leaves it when it is acknowledged.
 
 use std::collections::VecDeque;
-use std::future::ready;
-use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::value::RawValue;
 use tokio::time::Instant;
 
-use crate::peers::{self, Question};
-use crate::{Node, Reply};
+use super::libraries::parse_object;
 
 /// A delivery tag is a UUID.
-type Tag = [u8; 36];
-const MAX_TAGS: usize = 16 << 10;
-/// How much of a message's end is searched for its properties.
-const PROPERTIES_BYTES: usize = 4 << 10;
+pub(super) type Tag = [u8; 36];
+/// A task takes two entries: its store and its acknowledgement.
+const MAX_ENTRIES: usize = 32 << 10;
 
-/// The latest tags that clients have stored through this node.
-#[derive(Default)]
-pub(crate) struct StoredTags(Mutex<VecDeque<(Tag, Instant)>>);
+#[derive(Deserialize)]
+struct Message<'a> {
+    #[serde(borrow)]
+    properties: Properties<'a>,
+}
 
-impl StoredTags {
-    /// Takes note of a committed transaction of these two commands, if it is Kombu's `ZADD` and `HSET`.
-    pub fn note(&self, first: &[Bytes], second: &[Bytes]) {
-        if let ([_, _, _, member], [name, _, field, _]) = (first, second)
-            && name.eq_ignore_ascii_case(b"hset")
-            && member == field
-            && let Ok(tag) = Tag::try_from(&field[..])
-        {
-            let mut tags = self.0.lock();
-            tags.truncate(MAX_TAGS - 1);
-            tags.push_front((tag, Instant::now()));
-        }
-    }
+#[derive(Deserialize)]
+struct Properties<'a> {
+    #[serde(borrow)]
+    delivery_tag: &'a RawValue,
+    /// Events and remote control commands have none.
+    correlation_id: Option<IgnoredAny>,
+    /// How celery-node spells it.
+    #[serde(rename = "correlationId")]
+    camel_case_correlation_id: Option<IgnoredAny>,
+}
 
-    /// How long ago the tag was stored, or `u64::MAX`.
-    pub fn age_us(&self, tag: &[u8]) -> u64 {
-        let tags = self.0.lock();
-        tags.iter().find(|(one, _)| one[..] == *tag).map_or(u64::MAX, |(_, at)| at.elapsed().as_micros() as u64)
-    }
+pub(super) fn is_task(message: &[u8]) -> bool {
+    parse_task(message).is_some()
 }
 
 /// The delivery tag of a message, if it is a task.
 pub(super) fn tag_of(message: &[u8]) -> Option<Tag> {
-    let end = String::from_utf8_lossy(&message[message.len().saturating_sub(PROPERTIES_BYTES)..]);
-    let (_, rest) = end.rsplit_once(r#""delivery_tag": ""#).filter(|_| end.contains(r#""correlation_id": "#))?;
-    rest.as_bytes().first_chunk().copied()
+    parse_task(message)?
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct Task {
+/// Returns `None` unless the message is a task, and then its tag if that is as long as a UUID.
+fn parse_task(message: &[u8]) -> Option<Option<Tag>> {
+    let parse = |json: &[u8]| {
+        let Message { properties } = parse_object(json)?;
+        properties.correlation_id.or(properties.camel_case_correlation_id)?;
+        Some(Tag::try_from(properties.delivery_tag.get().trim_matches('"').as_bytes()).ok())
+    };
+    parse(message).or_else(|| {
+        // Python writes these two numbers, as in a task's time limit, although JSON does not have them.
+        let text = str::from_utf8(message).ok().filter(|text| text.contains("Infinity") || text.contains("NaN"))?;
+        parse(text.replace("Infinity", "0").replace("NaN", "0").as_bytes())
+    })
+}
+
+/// The latest tags that clients have sent to this node, newest first.
+#[derive(Default)]
+pub(crate) struct StoredTags(Mutex<VecDeque<Entry>>);
+
+struct Entry {
     tag: Tag,
-    popped_at: Instant,
+    at: Instant,
+    /// False while the store runs, and after it has failed.
+    is_stored: bool,
 }
 
-impl Task {
-    /// The task in the reply of a `BRPOP`, if it has one.
-    pub fn of(reply: &Reply) -> Option<Self> {
-        let Reply::Array(items) = reply else { return None };
-        let [_, Reply::Bulk(message)] = &items[..] else { return None };
-        Some(Self { tag: tag_of(message)?, popped_at: Instant::now() })
+impl StoredTags {
+    /// Takes note of a transaction that is about to run. Returns the tag if it is Kombu's store, whose success the
+    /// caller must [note](StoredTags::note_stored).
+    pub fn note_transaction(&self, first: &[Bytes], second: &[Bytes]) -> Option<Tag> {
+        let (member, field, is_acknowledgement) = match (first, second) {
+            ([_, _, _, member], [name, _, field, _]) if name.eq_ignore_ascii_case(b"hset") => (member, field, false),
+            ([_, _, member], [name, _, field]) if name.eq_ignore_ascii_case(b"hdel") => (member, field, true),
+            _ => return None,
+        };
+        let tag = Tag::try_from(&field[..]).ok().filter(|_| member == field)?;
+        let mut entries = self.0.lock();
+        entries.truncate(MAX_ENTRIES - 1);
+        // An acknowledgement follows a store, which the node may have forgotten during a long task.
+        entries.push_front(Entry { tag, at: Instant::now(), is_stored: is_acknowledgement });
+        (!is_acknowledgement).then_some(tag)
     }
 
-    /// Whether some node has stored the task since its pop. A task that was restored to its queue keeps its tag.
-    pub async fn is_stored(self, node: &Node) -> bool {
-        let (age, answers) = (self.popped_at.elapsed(), FuturesUnordered::new());
-        for peer in [node.config.node.id].into_iter().chain(node.host.peers()) {
-            answers.push(peers::ask::<u64>(node, peer, Question::StoredTag(self.tag.to_vec())));
+    pub fn note_stored(&self, tag: Tag) {
+        if let Some(entry) = self.0.lock().iter_mut().find(|entry| entry.tag == tag) {
+            entry.at = Instant::now();
+            entry.is_stored = true;
         }
-        answers.any(|answer| ready(matches!(answer, Ok(Some(us)) if Duration::from_micros(us) < age))).await
+    }
+
+    /// When the tag was last stored.
+    pub fn stored_at(&self, tag: &[u8]) -> Option<Instant> {
+        self.latest(tag, true)
+    }
+
+    /// When the latest store of the tag began that has not succeeded.
+    pub(super) fn attempted_at(&self, tag: &[u8]) -> Option<Instant> {
+        self.latest(tag, false)
+    }
+
+    fn latest(&self, tag: &[u8], is_stored: bool) -> Option<Instant> {
+        let entries = self.0.lock();
+        entries.iter().find(|entry| entry.tag[..] == *tag && entry.is_stored == is_stored).map(|entry| entry.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TAG: &str = "1bfbc086-b020-40cb-af18-c22650d4b3ab";
+
+    #[test]
+    fn a_task_is_recognized_however_its_json_is_written() {
+        for (message, is_found) in [
+            (r#"{"body": "", "properties": {"correlation_id": "1", "delivery_tag": "TAG"}}"#, true),
+            (r#"{"properties":{"delivery_tag":"TAG","correlationId":"1"}}"#, true),
+            (r#" { "properties" : { "delivery_tag" : "TAG" , "correlation_id" : 1 } , "body" : "PADDING" }"#, true),
+            (r#"{"headers": [-Infinity, NaN], "properties": {"correlation_id": "1", "delivery_tag": "TAG"}}"#, true),
+            (r#"{"properties": {"delivery_tag": "TAG"}}"#, false),
+            (r#"{"log": {"properties": {"correlation_id": "1", "delivery_tag": "TAG"}}}"#, false),
+            (r#"{"properties": {"correlation_id": "1", "delivery_tag": "TAG"}} and more"#, false),
+            (r#"[{"correlation_id": "1", "delivery_tag": "TAG"}]"#, false),
+        ] {
+            let json = message.replace("TAG", TAG).replace("PADDING", &"a".repeat(10_000));
+            assert_eq!(tag_of(json.as_bytes()).map(Vec::from), is_found.then(|| TAG.into()), "{message}");
+        }
+        assert!(is_task(br#"{"properties": {"correlation_id": "1", "delivery_tag": 7}}"#));
+    }
+
+    #[test]
+    fn a_tag_is_stored_once_its_store_succeeds_or_it_is_acknowledged() {
+        let words = |line: &str| Vec::from_iter(line.split(' ').map(|word| Bytes::from(word.replace("TAG", TAG))));
+        let state =
+            |tags: &StoredTags| [tags.attempted_at(TAG.as_bytes()).is_some(), tags.stored_at(TAG.as_bytes()).is_some()];
+        let tags = StoredTags::default();
+        assert_eq!(tags.note_transaction(&words("ZADD index 1 other"), &words("HSET unacked TAG task")), None);
+        assert_eq!(state(&tags), [false, false]);
+        let tag = tags.note_transaction(&words("ZADD index 1 TAG"), &words("HSET unacked TAG task")).unwrap();
+        assert_eq!(state(&tags), [true, false]);
+        tags.note_stored(tag);
+        assert_eq!(state(&tags), [false, true]);
+
+        let tags = StoredTags::default();
+        assert_eq!(tags.note_transaction(&words("ZREM index TAG"), &words("HDEL unacked TAG")), None);
+        assert_eq!(state(&tags), [false, true]);
     }
 }

@@ -14,7 +14,8 @@ use super::layout::RecordKey;
 use super::{PARALLEL, Redelivery, run_job};
 use crate::Node;
 
-/// The time between batches. The jobs that were confirmed within it run twice if the node dies.
+/// The time between batches. A record waits for one to two of them, and its job runs twice if the node dies meanwhile.
+/// The wait is deliberate: Huey and Resque send further commands before they start a job, and drop it if one fails.
 const INTERVAL: Duration = Duration::from_millis(250);
 const BATCH_ROWS: usize = 1024;
 
@@ -24,8 +25,12 @@ pub(crate) async fn run(node: Arc<Node>, stopping: CancellationToken) {
     let redelivery = &node.redelivery;
     stopping.run_until_cancelled(redelivery.any_claimed()).await;
     while !(stopping.is_cancelled() && redelivery.connections.lock().is_empty()) {
+        let mut due = std::mem::take(&mut *redelivery.confirmed.lock());
         sleep(INTERVAL).await;
-        clear(redelivery).await;
+        if stopping.is_cancelled() {
+            due.append(&mut redelivery.confirmed.lock());
+        }
+        clear(redelivery, due).await;
     }
     for (_, store) in node.databases.known() {
         if redelivery.is_active(&store) {
@@ -34,9 +39,9 @@ pub(crate) async fn run(node: Arc<Node>, stopping: CancellationToken) {
     }
 }
 
-/// Deletes the confirmed records. Each segment has its own transactions, which thus stay in one range.
-async fn clear(node: &Redelivery) {
-    let (confirmed, mut segments) = (std::mem::take(&mut *node.confirmed.lock()), HashMap::<_, Vec<_>>::new());
+/// Deletes confirmed records. Each segment has its own transactions, which thus stay in one range.
+async fn clear(node: &Redelivery, confirmed: Vec<Record>) {
+    let mut segments = HashMap::<_, Vec<_>>::new();
     for record in confirmed {
         let prefix = RecordKey::decode(&record.key).map(|key| record.key.slice_ref(key.prefix));
         segments.entry(prefix).or_default().push(record);

@@ -2,49 +2,20 @@
 //!
 //! A pattern in the setting records every pop from the lists that match it. The default, `auto`, must not affect a
 //! program that happens to use a queue's name. It therefore records a pop only if the list name, the command and the
-//! element's format all match a known job library.
+//! element's format all match one of the known [`libraries`].
 //!
 //! Celery's queues may have any name. A Celery worker is recognized by its `BRPOP`, which also names each queue's
 //! priority lists.
 
 use bytes::Bytes;
+use drover_catalog::Version;
+use drover_catalog::features::REDIS_AUTO_REDELIVERY;
 
-use super::celery;
+use super::libraries;
 use crate::glob;
 
 /// Separates a Celery queue's name from a priority.
 const PRIORITY_SEPARATOR: &[u8] = b"\x06\x16";
-
-/// A library that pops a job before it records it.
-struct Library {
-    /// What the names of its usual queues start with.
-    prefix: &'static [u8],
-    /// The command with which its workers fetch.
-    command: &'static str,
-    is_job: fn(&[u8]) -> bool,
-}
-
-static LIBRARIES: [Library; 3] = [
-    Library { prefix: b"celery", command: "brpop", is_job: |element| celery::tag_of(element).is_some() },
-    Library { prefix: b"queue:", command: "brpop", is_job: is_sidekiq_job },
-    // RQ's elements are job ids, which may be any text. The prefix alone is specific enough to identify RQ.
-    Library { prefix: b"rq:queue:", command: "blpop", is_job: |_| true },
-];
-
-/// Resque has the same names and almost the same format, but no `jid`.
-fn is_sidekiq_job(element: &[u8]) -> bool {
-    str::from_utf8(element)
-        .is_ok_and(|json| json.starts_with('{') && [r#""jid":"#, r#""class":"#].iter().all(|key| json.contains(key)))
-}
-
-fn library_of(list: &[u8]) -> Option<&'static Library> {
-    LIBRARIES.iter().find(|library| list.starts_with(library.prefix))
-}
-
-/// Whether the element is a task of Celery, or has the format of the library whose queues have such a name.
-pub(super) fn is_job(list: &[u8], element: &[u8]) -> bool {
-    library_of(list).is_some_and(|library| (library.is_job)(element)) || celery::tag_of(element).is_some()
-}
 
 #[derive(Default)]
 pub(super) struct Coverage {
@@ -76,16 +47,22 @@ impl Coverage {
     /// Whether the list may have redelivery records, based on its name alone. This misses Celery queues with custom
     /// names, so deleting one leaves its records, just as it leaves the tasks that Celery itself holds.
     pub fn may_record(&self, list: &[u8]) -> bool {
-        self.matches(list) || (self.is_auto && library_of(list).is_some())
+        self.matches(list) || (self.is_auto && libraries::is_queue(list))
     }
 
-    /// Returns the lists of which the command records every element, and those of which it records only jobs.
-    pub fn select<'a>(&self, command: &str, lists: impl Iterator<Item = &'a Bytes>) -> (Vec<Bytes>, Vec<Bytes>) {
+    /// Returns the lists of which the command records every element, and those of which it records only jobs, at this
+    /// cluster version.
+    pub fn select<'a>(
+        &self,
+        command: &str,
+        lists: impl Iterator<Item = &'a Bytes>,
+        version: Version,
+    ) -> (Vec<Bytes>, Vec<Bytes>) {
         let lists: Vec<_> = lists.collect();
         let has_priority =
             |list: &&Bytes| list.windows(PRIORITY_SEPARATOR.len()).any(|part| part == PRIORITY_SEPARATOR);
-        let is_celery = command == "brpop" && lists.iter().any(has_priority);
-        let is_fetch = |list: &[u8]| is_celery || library_of(list).is_some_and(|library| library.command == command);
+        let is_celery = version >= REDIS_AUTO_REDELIVERY && command == "brpop" && lists.iter().any(has_priority);
+        let is_fetch = |list: &[u8]| is_celery || libraries::is_fetch(list, command, version);
         let covered = lists.into_iter().filter(|list| self.matches(list) || (self.is_auto && is_fetch(list)));
         covered.cloned().partition(|list| self.matches(list))
     }
@@ -97,6 +74,9 @@ impl Coverage {
 
 #[cfg(test)]
 mod tests {
+    use drover_catalog::features::REDIS_MORE_REDELIVERY;
+
+    use super::libraries::is_job;
     use super::*;
 
     const SIDEKIQ: &str =
@@ -112,6 +92,18 @@ mod tests {
             ("auto", "brpop", "celery", CELERY, true),
             ("auto", "brpop", "celery\x06\x163", CELERY, true),
             ("auto", "blpop", "rq:queue:default", "id", true),
+            ("auto", "lpop", "rq:queue:default", "id", true),
+            ("auto", "brpop", "huey.redis.shop", "pickle", true),
+            ("auto", "rpop", "huey.redis.shop", "pickle", true),
+            ("auto", "lpop", "resque:queue:mail", RESQUE, true),
+            ("auto", "blpop", "resque:shop:queue:mail", RESQUE, true),
+            ("auto", "brpop", "taskiq", "{}", true),
+            ("auto", "brpop", "queue:default", r#" { "jid" : "1", "class" : "Mail" }"#, true),
+            ("auto", "brpop", "queue:audit", r#"{"job":{"jid":"1","class":"Mail"}}"#, false),
+            ("auto", "brpop", "queue:pairs", r#"["Mail","1"]"#, false),
+            ("auto", "blpop", "huey.notify.shop.1", "1", false),
+            ("auto", "lpop", "resque:failed", RESQUE, false),
+            ("auto", "brpop", "taskiq-results", "{}", false),
             ("auto", "brpop", "queue:tokens", "token", false),
             ("auto", "brpop", "queue:mail", RESQUE, false),
             ("auto", "rpop", "queue:default", SIDEKIQ, false),
@@ -130,10 +122,20 @@ mod tests {
         ] {
             let (coverage, names) =
                 (Coverage::new(setting.split(',')), Vec::from_iter(list.split(' ').map(Bytes::from)));
-            let (always, if_job) = coverage.select(command, names.iter());
+            let (always, if_job) = coverage.select(command, names.iter(), REDIS_MORE_REDELIVERY);
             let is_recorded =
                 always.contains(&names[0]) || (if_job.contains(&names[0]) && is_job(&names[0], element.as_bytes()));
             assert_eq!(is_recorded, expected, "{setting}: {command} {list} {element}");
+        }
+    }
+
+    #[test]
+    fn a_queue_is_covered_only_from_the_cluster_version_at_which_every_node_knows_it() {
+        let coverage = Coverage::new(["auto"].into_iter());
+        let lists = ["queue:default", "taskiq", "huey.redis.shop"].map(Bytes::from);
+        for (minor, covered) in [(7, 0), (8, 1), (9, 3)] {
+            let (_, if_job) = coverage.select("brpop", lists.iter(), Version::new(0, minor));
+            assert_eq!(if_job, lists[..covered], "0.{minor}");
         }
     }
 }

@@ -12,15 +12,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use drover_catalog::features;
+use drover_catalog::Version;
+use drover_catalog::features::{BASELINE, REDIS_AUTO_REDELIVERY, REDIS_MORE_REDELIVERY};
 use drover_kit::adapter::Store;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::celery::Task;
+use super::task::Task;
 use super::{Claim, Recording, Redelivery};
 use crate::table::{self, Flag};
 use crate::{Client, Node, Reply, Result};
+
+/// How a connection has ended.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Ending {
+    /// The client has read every reply, and closed.
+    Closed,
+    /// The node is stopping. The client's machine has every reply, and the client has had time to act on them.
+    Stopped,
+    /// In any other way.
+    Failed,
+}
 
 /// Keeps a connection in [`Redelivery::connections`] until it is dropped.
 struct Registration {
@@ -68,6 +80,10 @@ struct State {
     spares: VecDeque<Record>,
     /// Set while the latest pop is Celery's, and unconfirmed.
     task: Option<Task>,
+    /// The latest task that is confirmed.
+    previous_task: Option<Task>,
+    /// The cluster version at the latest pop. Reading it when the connection ends could fail, or take long.
+    version: Version,
 }
 
 impl State {
@@ -75,7 +91,7 @@ impl State {
         node.connections.lock().insert(connection);
         let registration = Arc::new(Registration { node: Arc::clone(node), connection, has_orphans: false.into() });
         let (pops, running, unsent, sent, spares) = Default::default();
-        Self { registration, pops, running, unsent, sent, spares, task: None }
+        Self { registration, pops, running, unsent, sent, spares, task: None, previous_task: None, version: BASELINE }
     }
 
     fn clear_spares(&mut self) {
@@ -88,7 +104,7 @@ impl State {
 impl Drop for State {
     fn drop(&mut self) {
         let has_orphans = !(self.running.is_empty() && self.unsent.is_empty() && self.sent.is_empty());
-        self.registration.has_orphans.store(has_orphans, Ordering::Relaxed);
+        self.registration.has_orphans.fetch_or(has_orphans, Ordering::Relaxed);
         self.clear_spares();
     }
 }
@@ -104,17 +120,23 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
         return Ok(None);
     }
     let Some(spec) = table::find(&command[0]).filter(|spec| spec.has(Flag::Redelivers)) else { return Ok(None) };
-    let (lists, mut if_job) = node.coverage.select(spec.name, spec.keys(command).map(|(name, _)| name));
-    if !if_job.is_empty() && !store.attachment().has_version(features::REDIS_AUTO_REDELIVERY).await? {
-        if_job.clear();
-    }
+    let select = |version| node.coverage.select(spec.name, spec.keys(command).map(|(name, _)| name), version);
+    let (mut lists, mut if_job) = select(REDIS_MORE_REDELIVERY);
     if lists.is_empty() && if_job.is_empty() {
         return Ok(None);
+    }
+    let version = cluster_version(store).await?;
+    if version < REDIS_MORE_REDELIVERY {
+        (lists, if_job) = select(version);
+        if lists.is_empty() && if_job.is_empty() {
+            return Ok(None);
+        }
     }
     node.activate(store);
     let (mut state, connection) = (client.deliveries.0.lock(), client.entry.id.cast_unsigned());
     let state = state.get_or_insert_with(|| State::new(node, connection));
     state.pops += 1;
+    state.version = version;
     let spare = state.spares.pop_front();
     let key = spare.as_ref().map(|record| record.key.clone()).unwrap_or_default();
     let claim = Arc::new(Claim::new(Recording {
@@ -129,6 +151,16 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
     Ok(Some(claim))
 }
 
+/// The cluster version, as far as it matters to redelivery.
+async fn cluster_version(store: &Store) -> Result<Version> {
+    for version in [REDIS_MORE_REDELIVERY, REDIS_AUTO_REDELIVERY] {
+        if store.attachment().has_version(version).await? {
+            return Ok(version);
+        }
+    }
+    Ok(BASELINE)
+}
+
 impl Deliveries {
     /// Ends the running pops, whose outcomes must be known, and clears the spares that they have not overwritten.
     pub fn settle(&self) {
@@ -141,6 +173,23 @@ impl Deliveries {
             state.unsent.extend(written.into_iter().map(record));
         }
         state.clear_spares();
+    }
+
+    /// Gives up the records of the replies that are not marked as sent, because the client cannot use those. They
+    /// return when the connection has ended.
+    pub fn abandon_unsent(&self) {
+        self.settle();
+        let Some(state) = &mut *self.0.lock() else { return };
+        if !state.unsent.is_empty() {
+            state.unsent.clear();
+            state.task = None;
+            state.registration.has_orphans.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// When the latest reply with an unconfirmed record was sent.
+    pub fn last_sent_at(&self) -> Option<Instant> {
+        Some(self.0.lock().as_ref()?.sent.last()?.at)
     }
 
     pub fn has_unsent(&self) -> bool {
@@ -158,7 +207,9 @@ impl Deliveries {
         let Some(state) = &mut *self.0.lock() else { return };
         if let Some(last) = state.sent.iter().rposition(|sent| sent.offset <= offset) {
             state.spares.extend(state.sent.drain(..=last).flat_map(|sent| sent.records));
-            state.task = None;
+            if let Some(task) = state.task.take() {
+                state.previous_task = Some(task);
+            }
         }
     }
 
@@ -168,19 +219,29 @@ impl Deliveries {
         state.task = Task::of(reply);
     }
 
-    /// Confirms all replies after a clean close, unless Celery has dropped its task.
-    pub async fn confirm_by_close(&self, node: &Node) {
-        let task = self.0.lock().as_ref().and_then(|state| state.task);
-        match task {
-            Some(task) if !task.is_stored(node).await => {}
-            _ => self.confirm(u64::MAX),
-        }
+    /// Whether this node has had an outage since the unconfirmed replies. A close then confirms nothing: a worker that
+    /// fails to record its job through another connection may drop the job and close all its connections.
+    pub fn has_seen_outage(&self) -> bool {
+        let Some(state) = &*self.0.lock() else { return false };
+        state.sent.first().is_some_and(|sent| state.registration.node.has_outage_after(sent.at))
     }
 
-    /// Whether a clean close may confirm anything. In an outage it does not: a worker that fails to record its job
-    /// through another connection may drop the job and close all its connections.
-    pub fn is_confirmed_by_close(&self) -> bool {
-        let Some(state) = &*self.0.lock() else { return false };
-        state.sent.first().is_some_and(|sent| !state.registration.node.has_outage_after(sent.at))
+    /// Confirms the sent replies of a connection that has ended, if its client has their elements.
+    pub async fn conclude(&self, node: &Node, ending: Ending) {
+        let (task, previous, version) = match &mut *self.0.lock() {
+            Some(state) if !state.sent.is_empty() => (state.task.take(), state.previous_task.take(), state.version),
+            _ => return,
+        };
+        let is_delivered = match task {
+            // A stopping node refuses the store of a task that Kombu has yet to read, so only the tag can confirm it.
+            Some(task) => {
+                let have_reports = version >= REDIS_MORE_REDELIVERY;
+                task.is_delivered(node, previous.as_ref(), ending == Ending::Closed, have_reports).await
+            }
+            None => ending != Ending::Failed,
+        };
+        if is_delivered {
+            self.confirm(u64::MAX);
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! # Model
 //!
 //! A pop from a list that matches `redis.redeliver` also stores each element in a *record*. The client *confirms* the
-//! record by its next command or by a clean close.
+//! record by its next command or by a clean close. A node that stops gracefully confirms what its clients have received.
 //!
 //! A node is *active* in a database while it keeps a lease there. By default, that begins with its first pop from a
 //! queue, so a database without workers costs no writes.
@@ -11,15 +11,18 @@
 //! | file | job |
 //! |---|---|
 //! | `coverage` | decides which pops are recorded |
+//! | `libraries` | the queues that the default covers |
 //! | `layout` | the stored form |
 //! | `records` | the parts of transactions that write, void and return records |
 //! | `deliveries` | decides which records a connection has confirmed |
-//! | `celery` | decides whether Celery's close confirms a task |
+//! | `celery` | recognizes Celery's tasks, and remembers those that workers have stored |
+//! | `task` | decides whether Celery still had its last task when a connection ended |
 //! | `clear` | deletes confirmed records in batches |
 //! | `reclaim` | keeps the node's lease, and returns the records of ended connections and dead nodes |
 //!
 //! # Invariants
 //!
+//! - If no node, connection or command has failed, nothing returns.
 //! - A record is deleted or overwritten only if it is confirmed or void, or by the transaction that returns it.
 //! - Leases and timers decide only when an element returns. A wrong guess repeats a job, and loses none.
 
@@ -28,8 +31,10 @@ mod clear;
 mod coverage;
 mod deliveries;
 pub(crate) mod layout;
+mod libraries;
 mod reclaim;
 mod records;
+pub(crate) mod task;
 #[cfg(test)]
 mod tests;
 
@@ -41,7 +46,7 @@ use std::time::Duration;
 use bytes::Bytes;
 pub(crate) use clear::run;
 use coverage::Coverage;
-pub(crate) use deliveries::{Deliveries, claim};
+pub(crate) use deliveries::{Deliveries, Ending, claim};
 use drover_config::Config;
 use drover_front::metrics::Metrics;
 use drover_front::trace::RequestResult;
@@ -76,6 +81,8 @@ pub(crate) struct Redelivery {
     renewed_at: Mutex<Instant>,
     /// When an outage last failed a client's command.
     failed_at: Mutex<Option<Instant>>,
+    /// When the node last refused a transaction or cut a connection off for any reason, or else when it started.
+    refused_at: Mutex<Instant>,
     pub stored_tags: celery::StoredTags,
     metrics: Arc<Metrics>,
 }
@@ -91,6 +98,7 @@ impl Redelivery {
             orphaned: watch::Sender::new(()),
             renewed_at: Mutex::new(Instant::now()),
             failed_at: Mutex::default(),
+            refused_at: Mutex::new(Instant::now()),
             stored_tags: celery::StoredTags::default(),
             metrics,
         })
@@ -136,6 +144,17 @@ impl Redelivery {
         if self.is_on() && error.result() == RequestResult::ServerError {
             *self.failed_at.lock() = Some(Instant::now());
         }
+    }
+
+    /// Takes note that the node has refused a transaction, or a connection that may have carried one.
+    pub fn note_refusal(&self) {
+        *self.refused_at.lock() = Instant::now();
+    }
+
+    /// The latest time at which a client may have failed to run a transaction here.
+    fn last_failure(&self) -> Instant {
+        let refused_at = *self.refused_at.lock();
+        self.failed_at.lock().map_or(refused_at, |at| at.max(refused_at))
     }
 
     /// Whether the node is in an outage, or has just left one, that showed after `since`.

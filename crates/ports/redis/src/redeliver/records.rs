@@ -5,10 +5,10 @@ use drover_types::Interval;
 use parking_lot::Mutex;
 use prost::Message;
 
-use super::coverage::is_job;
 use super::layout::{
     INDEX_PREFIX, RecordKey, SEALED, Segment, decode_directory, directory_key, encode_directory, index_after,
 };
+use super::libraries::is_job;
 use crate::commands::list;
 use crate::rows::{Kind, damaged, expiry};
 use crate::{Db, Result};

@@ -97,6 +97,7 @@ pub(crate) async fn reset(client: &mut Client, _: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn quit(client: &mut Client, _: Args<'_>) -> Result<Reply> {
+    client.has_quit = true;
     client.killed.cancel();
     Ok(Reply::OK)
 }

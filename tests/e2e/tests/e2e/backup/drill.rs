@@ -150,7 +150,10 @@ async fn assert_restored(site: &Site) {
     };
     // The job that was in flight returns, and so does one that is lost from now on.
     wait_for("LRANGE queue 0 -1", "[taken, waiting]").await;
-    assert_eq!(pipeline(&mut connect_redis(site).await, "LPOP queue; QUIT").await, "taken; OK");
+    let mut worker = connect_redis(site).await;
+    let id = text(&mut worker, "CLIENT ID").await;
+    assert_eq!(text(&mut worker, "LPOP queue").await, "taken");
+    wait_for(&format!("CLIENT KILL ID {id}"), "1").await;
     wait_for("LRANGE queue 0 -1", "[taken, waiting]").await;
     wait_for("CONFIG GET notify-keyspace-events", "[notify-keyspace-events, xE]").await;
     wait_for(&format!("EVALSHA {SCRIPT} 0; SELECT 3; GET k"), "1; OK; v").await;

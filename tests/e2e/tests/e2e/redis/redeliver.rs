@@ -65,7 +65,10 @@ async fn an_element_returns_unless_its_client_confirms_it() {
     assert_eq!(reply(&mut waiter).await, "[jobs, c]");
 
     // Nor does a command that was sent with the pop.
-    assert_eq!(pipeline(&mut connect().await, "LPOP jobs; PING; QUIT").await, "d; PONG; OK");
+    let mut worker = connect().await;
+    let id = text(&mut worker, "CLIENT ID").await;
+    assert_eq!(pipeline(&mut worker, "LPOP jobs; PING").await, "d; PONG");
+    text(admin, &format!("CLIENT KILL ID {id}")).await;
     wait_reply(admin, "LRANGE jobs 0 -1", "[d, e]").await;
     text(admin, "CLIENT KILL USER worker").await;
     wait_reply(admin, "LRANGE jobs 0 -1", "[c, d, e]").await;
@@ -78,7 +81,10 @@ async fn an_element_returns_unless_its_client_confirms_it() {
         "LPOP jobs; DEL jobs",
         "LPOP jobs; FLUSHDB",
     ] {
-        pipeline(&mut redis.client(1).await, &format!("DEL jobs; RPUSH jobs a; {commands}; QUIT")).await;
+        let mut worker = redis.client(1).await;
+        let id = text(&mut worker, "CLIENT ID").await;
+        pipeline(&mut worker, &format!("DEL jobs; RPUSH jobs a; {commands}")).await;
+        text(admin, &format!("CLIENT KILL ID {id}")).await;
         wait_records(&redis, 0).await;
         assert_eq!(text(admin, "DBSIZE").await, "0", "{commands}");
     }
@@ -141,7 +147,7 @@ async fn an_unread_element_returns_if_its_client_closes_in_two_steps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopping_node_returns_its_unconfirmed_forwarded_pops() {
+async fn a_forwarded_pop_returns_unless_it_is_confirmed() {
     let (redis, large) = (forwarding::start(builder()).await, "v".repeat(200_000));
     let (mut worker, other) = (make_busy(&redis, "jobs").await, &mut redis.client(2).await);
     text(other, &format!("RPUSH jobs a b c {large}")).await;
@@ -149,7 +155,7 @@ async fn a_stopping_node_returns_its_unconfirmed_forwarded_pops() {
     assert_eq!([text(&mut worker, "LPOP jobs 2").await, text(&mut worker, "LPOP jobs").await], ["[a, b]", "c"]);
     assert!(text(&mut worker, "RPOP jobs").await == large);
     assert_eq!(forwarded(&redis.cluster, 1, "ran").await, before + 3);
-    redis.cluster.node(FIRST).terminate(TIMEOUT).await.unwrap();
+    text(other, "CLIENT KILL TYPE normal").await;
     wait_reply(other, "LLEN jobs", "1").await;
     assert!(text(other, "LPOP jobs").await == large);
 }
@@ -189,28 +195,6 @@ async fn a_paused_node_loses_its_pops_once_and_then_keeps_new_ones() {
     assert_eq!(text(other, "BLPOP jobs 25").await, "nil", "a live connection keeps its pops beyond a lease");
     redis.cluster.node(FIRST).kill().unwrap();
     wait_reply(other, "LRANGE jobs 0 -1", "[a, b]").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn celerys_close_confirms_a_task_only_if_some_node_has_stored_it_since_the_pop() {
-    let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("redis.redeliver", "jobs")).await;
-    let (other, tag) = (&mut redis.client(2).await, "1bfbc086-b020-40cb-af18-c22650d4b3ab");
-    let task = format!(r#"{{"properties": {{"correlation_id": "1", "delivery_tag": "{tag}"}}}}"#);
-    // The last client is `redis-cli`, which sends no `PING`.
-    for (first, stores, returned) in [("PING", true, "0"), ("PING", false, "1"), ("ECHO a", false, "0")] {
-        other.call(["RPUSH", "jobs", task.as_str()]).await.unwrap();
-        let mut worker = redis.client(1).await;
-        text(&mut worker, first).await;
-        assert_eq!(text(&mut worker, "BRPOP jobs 1").await, format!("[jobs, {task}]"));
-        if stores {
-            // The store must follow the pop by more than the delay of a message between the nodes.
-            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-            pipeline(other, &format!("MULTI; ZADD unacked_index 1 {tag}; HSET unacked {tag} task; EXEC")).await;
-        }
-        drop(worker);
-        wait_records(&redis, 0).await;
-        assert_eq!(text(other, "DEL jobs").await, returned, "{first}, {stores}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
