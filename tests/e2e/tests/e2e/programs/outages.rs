@@ -243,3 +243,27 @@ fn celery_and_sidekiq_lose_no_job_when_their_node_is_killed_three_times_as_root(
         join_all(queues.iter_mut().map(Queue::wait_all_done)).await;
     });
 }
+
+/// These have no Sentinel mode here, so they wait for their node to restart.
+#[test]
+#[ignore = "deep tier"]
+fn huey_and_taskiq_lose_no_job_when_their_node_is_killed_three_times_as_root() {
+    confined(async {
+        let (cluster, victim, addresses) = start_cluster().await;
+        let redis = Redis::of(cluster);
+        let addresses = Addresses { redis: port(&redis, victim.0).parse().unwrap(), ..addresses };
+        let cluster = &redis.cluster;
+        let rounds = std::fs::File::create(cluster.dir().join("round")).unwrap();
+        let rows = [("huey", "huey", "with_huey.py"), ("taskiq", "taskiq", "with_taskiq.py")];
+        let mut queues = rows.map(|row| Queue::start(cluster.dir(), row, &addresses, Duration::from_millis(10)));
+        for round in 0..=3 {
+            if round > 0 {
+                Outage::Kill.run(cluster, victim, Duration::ZERO).await;
+                cluster.start_all(TIMEOUT).await.unwrap();
+            }
+            rounds.set_len(round).unwrap();
+            join_all(queues.iter_mut().map(|queue| queue.wait_round(round, 5 * TIMEOUT))).await;
+        }
+        join_all(queues.iter_mut().map(Queue::wait_all_done)).await;
+    });
+}

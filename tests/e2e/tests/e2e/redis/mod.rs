@@ -8,6 +8,7 @@ mod cluster_wide;
 mod collections;
 mod connection;
 mod databases;
+mod deliveries;
 mod differential;
 mod expiry;
 mod export;

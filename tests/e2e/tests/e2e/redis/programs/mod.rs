@@ -4,6 +4,7 @@
 mod backlog;
 mod caches;
 mod consumer_groups;
+mod leaving;
 mod limiter;
 mod sentinel;
 mod suites;
