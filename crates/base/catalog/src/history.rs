@@ -124,7 +124,7 @@ impl ClusterHistory {
     }
 }
 
-/// Keys whose rows came from another history, so that older timestamps do not describe them.
+/// Keys whose rows came from another history, so that its timestamps may not describe them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Break {
     /// The map version that added it.
@@ -137,9 +137,21 @@ pub struct Break {
     /// The timestamps of the holds that existed when the break was added. They stay readable, so that running backups
     /// and their chains can continue.
     pub held: Vec<Timestamp>,
+    /// Set by a recovery: the last timestamp that its survivors can have issued. Snapshots up to it stay readable.
+    pub readable_until: Option<Timestamp>,
 }
 
 impl Break {
+    /// A break that refuses every snapshot below `oldest`, of all keys.
+    pub fn of_all_keys(version: CatalogVersion, oldest: Timestamp) -> Self {
+        Self { version, oldest, ranges: Vec::new(), held: Vec::new(), readable_until: None }
+    }
+
+    /// Whether it refuses a snapshot of its keys at `at`.
+    pub fn refuses(&self, at: Timestamp) -> bool {
+        at < self.oldest && self.readable_until.is_none_or(|until| at > until) && !self.held.contains(&at)
+    }
+
     /// Whether a node may still serve older timestamps.
     pub fn is_pending(&self) -> bool {
         self.oldest == Timestamp::MAX
@@ -176,13 +188,14 @@ impl Lineage {
         ranges: Vec<(KeyspaceId, Interval)>,
         held: Vec<Timestamp>,
     ) {
-        self.breaks.push(Break { version, oldest: Timestamp::MAX, ranges, held });
+        self.breaks.push(Break { ranges, held, ..Break::of_all_keys(version, Timestamp::MAX) });
         // Bound the size by merging the two oldest breaks into one that covers all keys. The catalog cannot simply drop
         // a break, because it does not know when every GC safe point has passed it.
         let items = |one: &Break| one.ranges.len() + one.held.len();
         while self.breaks.len() > 1 && self.breaks.iter().map(items).sum::<usize>() > MAX_BREAK_ITEMS {
             self.breaks.remove(0);
             self.breaks[0].ranges.clear();
+            self.breaks[0].readable_until = None;
         }
     }
 }

@@ -89,13 +89,14 @@ pub fn decode_lineage(message: Option<pb::Lineage>) -> Result<Lineage, WireError
     })
 }
 
-pub(crate) fn encode_break(Break { version, oldest, ranges, held }: &Break) -> pb::HistoryBreak {
+pub(crate) fn encode_break(Break { version, oldest, ranges, held, readable_until }: &Break) -> pb::HistoryBreak {
     let keys = |(id, keys): &(KeyspaceId, Interval)| pb::history_break::Keys {
         keyspace_id: id.0,
         range: Some(encode_key_range(keys)),
     };
     let (ranges, held) = (ranges.iter().map(keys).collect(), held.iter().map(|at| at.raw()).collect());
-    pb::HistoryBreak { version: version.0, oldest: oldest.raw(), ranges, held }
+    let readable_until = readable_until.map(Timestamp::raw);
+    pb::HistoryBreak { version: version.0, oldest: oldest.raw(), ranges, held, readable_until }
 }
 
 pub(crate) fn decode_break(message: pb::HistoryBreak) -> Result<Break, WireError> {
@@ -106,6 +107,7 @@ pub(crate) fn decode_break(message: pb::HistoryBreak) -> Result<Break, WireError
             decode_key_range(it.range).map(|keys| (KeyspaceId(it.keyspace_id), keys))
         })?,
         held: message.held.into_iter().map(Timestamp::from_raw).collect(),
+        readable_until: message.readable_until.map(Timestamp::from_raw),
     })
 }
 
@@ -154,4 +156,19 @@ pub fn decode_descent(
 ) -> Result<HistoryCommand, WireError> {
     let ranges = try_map(ranges, |it| decode_key_range(it.range).map(|keys| (it.keyspace, keys)))?;
     Ok(HistoryCommand::Descend { ancestors: try_map(ancestors, decode_ancestor)?, ranges, follower })
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn the_break_of_a_recovery_keeps_its_golden_bytes() {
+        let whole = Break::of_all_keys(CatalogVersion(3), Timestamp::from_raw(6));
+        let bounded = Break { readable_until: Some(Timestamp::from_raw(4)), ..whole };
+        assert_eq!(encode_break(&bounded).encode_to_vec(), b"\x08\x03\x10\x06\x28\x04");
+        assert_eq!(decode_break(encode_break(&bounded)).unwrap(), bounded);
+    }
 }

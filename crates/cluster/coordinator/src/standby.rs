@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_read_of_the_present_is_repeated_if_a_standby_or_a_break_has_overtaken_it() {
         let fenced = |is_stop| Keyspaces::default().with_standby(Some(Fence { is_stop, ..Fence::default() }));
-        let one = Break { version: CatalogVersion(1), oldest: Timestamp::from_raw(9), ranges: vec![], held: vec![] };
+        let one = Break::of_all_keys(CatalogVersion(1), Timestamp::from_raw(9));
         let promoted = Keyspaces::default().with_breaks(vec![one]);
         let (old, repeat) = (Some(Reason::SnapshotTooOld), Some(Reason::RouteFenced));
         for (was_fenced, now, failure, expected) in [

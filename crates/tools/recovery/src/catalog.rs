@@ -96,7 +96,8 @@ fn carry_over(mut row: CatalogRow, old: &Catalog, plan: &Plan, meta: &Meta) -> O
 fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
     // Keyspaces prove a version that an old catalog may not have reached.
     let served = plan.keyspace_map.iter().any(|keyspace| keyspace.served.is_some()).then_some(legacy::SERVED);
-    let proven = (plan.keyspace_map.version().0 > 0).then_some(legacy::KEYSPACES).max(served);
+    let has_keyspaces = plan.keyspace_map.marker().is_some() || !plan.keyspaces.is_empty();
+    let proven = has_keyspaces.then_some(legacy::KEYSPACES).max(served);
     let proven = proven.max(
         plan.keyspace_map.standby().map(|fence| if fence.is_stop { features::STOP_WRITES } else { legacy::STANDBYS }),
     );

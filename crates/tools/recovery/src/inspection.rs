@@ -2,7 +2,7 @@
 //! or credentials.
 //!
 //! ```text
-//! magic "DROVERIN" (8) | format = 5 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
+//! magic "DROVERIN" (8) | format = 6 (1) | Inspection, as serde over bincode 2 | CRC-32C of all that precedes (4, BE)
 //! ```
 //!
 //! The encoding is positional and the file short-lived, so any change to these types takes a new format number.
@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drover_catalog::keyspace::Keyspaces;
 use drover_types::{
-    CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, Marker, NodeId, ReplicaId, RouteId, ShardId,
-    StoreId, Timestamp, TxnId, TxnRef,
+    CatalogVersion, ClusterId, GroupId, Interval, JobEpoch, JobId, KeyspaceId, Marker, NodeId, ReplicaId, RouteId,
+    ShardId, StoreId, Timestamp, TxnId, TxnRef,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ use crate::plan::NextIds;
 use crate::text::{self, Key};
 
 const MAGIC: &[u8] = b"DROVERIN";
-const FORMAT: u8 = 5;
+const FORMAT: u8 = 6;
 
 /// The summary of one data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -192,6 +192,8 @@ pub(crate) struct Commit {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CatalogSummary {
     pub version: CatalogVersion,
+    /// The major and the minor version.
+    pub cluster_version: Option<(u16, u16)>,
     pub next: NextIds,
     pub nodes: Vec<KnownNode>,
     pub groups: Vec<KnownGroup>,
@@ -249,11 +251,13 @@ pub(crate) struct Handover {
     pub record_horizon: Timestamp,
 }
 
-/// The prefix and id of the primary that a route key would be in, under any marker. The bound on the id keeps random
-/// keys of `default` from matching.
-pub(crate) fn primary_of(key: &Bytes) -> Option<(Bytes, u32)> {
+/// The prefix and id of the primary that a route key would be in, under any marker. Under another than the `known`
+/// one, a bound on the id keeps random keys of `default` from matching.
+pub(crate) fn primary_of(key: &Bytes, known: &Keyspaces) -> Option<(Bytes, u32)> {
     let (id, _) = Marker::from_bytes(key.get(..size_of::<Marker>())?)?.decode(key)?;
-    (1..1 << 24).contains(&id.0).then(|| (key.slice(..Marker::OVERHEAD_BYTES), id.0))
+    let is_known = known.marker().is_some_and(|marker| key.starts_with(marker));
+    let end = if is_known { KeyspaceId::FEEDS.0 } else { 1 << 24 };
+    (1..end).contains(&id.0).then(|| (key.slice(..Marker::OVERHEAD_BYTES), id.0))
 }
 
 impl Inspection {

@@ -16,7 +16,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     // A catalog that may still roll back gets no history. Without a catalog, the nodes' own release decides the version.
     if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= features::HISTORY_IDS) {
         let lineage = &mut Arc::make_mut(registry.get_or_insert_default()).lineage;
-        let ancestors = lineage.history(plan.old_cluster).bequeath(Descent::Recovery, plan.ceiling);
+        let ancestors = lineage.history(plan.old_cluster).bequeath(Descent::Recovery, plan.issued_until);
         *lineage = Lineage { ancestors, ..Lineage::default() };
     }
     if map.version().0 == 0 {
@@ -28,6 +28,8 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     registry.freed = map.freed().to_vec();
     registry.lineage.breaks = map.breaks().to_vec();
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
+    // Clients may hold the ids of keyspaces that no survivor knows.
+    registry.skip_ids(plan.new_cluster.0);
     // The map may be newer than the catalog. Rows may be lost, so no snapshot equals a backup any more, and the next
     // follower compares everything, because the cluster has a new id.
     registry.standby = match (map.standby().filter(|fence| !fence.is_stop), registry.standby.take()) {

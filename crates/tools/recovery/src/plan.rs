@@ -17,7 +17,7 @@ use crate::error::{RecoveryError, refused};
 use crate::inspection::{AttemptName, Position};
 use crate::text::{self, Key};
 
-pub(crate) const FORMAT: u32 = 3;
+pub(crate) const FORMAT: u32 = 4;
 /// Counters stay below this, so that the cluster can increment them.
 const MAX_COUNTER: u64 = 1 << 62;
 
@@ -35,6 +35,9 @@ pub struct Plan {
     /// All new timestamps are above this one.
     #[serde(with = "text")]
     pub ceiling: Timestamp,
+    /// The last timestamp that the survivors can have issued. They lack any later write.
+    #[serde(with = "text")]
+    pub issued_until: Timestamp,
     /// The nodes that must apply the plan.
     pub survivors: Vec<Survivor>,
     /// The known nodes that were not inspected. They cannot return.

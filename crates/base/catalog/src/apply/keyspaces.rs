@@ -10,10 +10,10 @@ use super::served::check_detached;
 use super::{AuditNote, Decision, Evaluator, PendingReply, Plan, audited_key, format_key};
 use crate::job::JobAdjustment;
 use crate::keyspace::{
-    FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState, MAX_KEYSPACES, Registry,
-    Tries,
+    FIRST_RANDOM_ID, FreedPrefix, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord, KeyspaceState,
+    MAX_KEYSPACES, Registry, Tries,
 };
-use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey};
+use crate::{CatalogChange, CatalogRefusal, CatalogReply, CatalogRow, RowKey, features};
 
 pub(super) type Evaluated = Result<Plan, CatalogRefusal>;
 
@@ -119,11 +119,21 @@ impl Evaluator<'_> {
         if self.contents.keyspaces.records.len() >= MAX_KEYSPACES || registry.last_id >= KeyspaceId::FEEDS.0 - 1 {
             return refuse(format!("the limit of {MAX_KEYSPACES} keyspaces is reached, so one must be dropped first"));
         }
+        if registry.last_id < FIRST_RANDOM_ID && self.contents.at_least(features::RANDOM_KEYSPACE_IDS) {
+            registry.skip_ids(self.cluster_seed());
+        }
         registry.last_id += 1;
         let state = if prefix.is_some() { KeyspaceState::Alias } else { KeyspaceState::Complete };
         let mut record = KeyspaceRecord::new(Keyspace::new(registry.last_id, name.to_owned(), prefix.cloned(), state));
         record.progressed_at = self.now;
         Ok(record)
+    }
+
+    /// Bytes that differ between clusters: the random id of a node's data directory, or else the time. The history id
+    /// would not do, because a port can create its keyspace before that is drawn.
+    fn cluster_seed(&self) -> [u8; 16] {
+        let store = self.contents.nodes.values().find_map(|node| Some(node.presence.as_ref()?.store.0));
+        store.unwrap_or_else(|| u128::from(self.now.unix_ms()).to_be_bytes())
     }
 
     fn adopt(&self, mut registry: Registry, mut record: KeyspaceRecord, limits: &JobAdjustment) -> Evaluated {

@@ -10,7 +10,8 @@
 //!
 //! # Invariants
 //!
-//! - Names are unique, and ids are never reused. No prefix overlaps another one or the marker.
+//! - Names are unique, and ids are never reused, not even by [another cluster](Registry::skip_ids). No prefix overlaps
+//!   another one or the marker.
 //! - The switch is final, and applies only in the pause that its driver observed.
 //! - The garbage collection floor stays at an adoption's `history_start` until its fallback is purged.
 //! - A [`Served`] keyspace has no prefix, and keeps its protocol. Its revisions never repeat, even after a drop.
@@ -45,6 +46,12 @@ use crate::{Catalog, CatalogRow};
 
 /// Maximum number of named keyspaces.
 pub const MAX_KEYSPACES: usize = 1_024;
+/// Every cluster gave out the ids below this one in the same order, until [`crate::features::RANDOM_KEYSPACE_IDS`].
+pub const FIRST_RANDOM_ID: u32 = 1 << 20;
+/// How many numbers a cluster's ids can start from.
+const RANDOM_STARTS: u32 = 7 << 20;
+/// More keyspaces than a cluster can have created unknown to the survivors of a recovery.
+const MAX_LOST_IDS: u32 = 1 << 16;
 pub(crate) const DEFAULT: &str = "default";
 const MAX_FREED: usize = 256;
 
@@ -82,6 +89,16 @@ pub struct Registry {
 }
 
 impl Registry {
+    /// Makes the next ids differ from those of other clusters, including the one that a recovery continues. A client
+    /// that keeps an id across a restore, a promotion or a recovery then gets an error, and not another keyspace.
+    pub fn skip_ids(&mut self, random: [u8; 16]) {
+        let below = |limit: u32| (u128::from_be_bytes(random) % u128::from(limit)) as u32;
+        self.last_id = match self.last_id {
+            ..FIRST_RANDOM_ID => FIRST_RANDOM_ID + below(RANDOM_STARTS),
+            last => last.saturating_add(MAX_LOST_IDS + below(MAX_LOST_IDS)),
+        };
+    }
+
     pub(crate) fn free(&mut self, freed: FreedPrefix) {
         self.freed.push(freed);
         self.freed.sort();

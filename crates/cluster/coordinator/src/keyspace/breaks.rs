@@ -1,4 +1,4 @@
-//! Refuses reads of restored or promoted keys at timestamps that the source cluster may have issued.
+//! Refuses reads of restored, promoted or recovered keys at timestamps that the source cluster may have issued.
 
 use drover_catalog::history::Break;
 use drover_catalog::keyspace::{Keyspace, Keyspaces};
@@ -8,15 +8,15 @@ use drover_types::{Error, Interval, KeyMapping, KeyspaceId, Reason, Timestamp};
 /// How far a source's clock may have been ahead.
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
-/// Refuses a future timestamp as too old if the source of a recent restore or promotion may have issued it. If the
-/// error said that it is in the future, the client would wait, retry, and read from the wrong history.
+/// Refuses a future timestamp as too old if the source of a recent break may have issued it. If the error said that it
+/// is in the future, the client would wait, retry, and read from the wrong history.
 pub(crate) fn check_future(breaks: &[Break], at: Timestamp) -> Result<(), Error> {
     if breaks.last().is_none_or(|last| last.oldest.physical() < at.physical().saturating_sub_ms(CLOCK_MARGIN_MS)) {
         return Ok(());
     }
     let message = format!(
-        "this cluster has not issued the timestamp {at}, which may be of the source of its recent restore or promotion; \
-         nothing was read; start again without a timestamp"
+        "this cluster has not issued the timestamp {at}, which may be of the source of its recent restore, promotion or \
+         recovery; nothing was read; start again without a timestamp"
     );
     Err(Error::definite(Reason::SnapshotTooOld, message))
 }
@@ -39,18 +39,27 @@ pub(super) fn check(
         }
     };
     let mut later = breaks.iter().rev().take_while(|one| at < one.oldest);
-    let found = later.find(|one| !one.held.contains(&at) && (one.ranges.is_empty() || one.ranges.iter().any(is_read)));
-    match found.filter(|_| !named.is_some_and(|keyspace| was_open(keyspace, at))) {
+    // A recovery keeps a port's keyspace attached, so having been open proves nothing there.
+    let is_exempt = |one: &Break| one.readable_until.is_none() && named.is_some_and(|keyspace| was_open(keyspace, at));
+    let has_keys = |one: &Break| one.ranges.is_empty() || one.ranges.iter().any(is_read);
+    match later.find(|one| one.refuses(at) && has_keys(one) && !is_exempt(one)) {
         Some(_) if !guards::on(Guard::SourceTimestampsRefused) => Ok(()),
         Some(one) if one.is_pending() => {
             let message =
                 "reads of these keys are paused while a restore or a promotion ends; nothing was changed; retry";
             Err(Error::definite(Reason::RouteFenced, message))
         }
+        Some(Break { oldest, readable_until: Some(until), .. }) => {
+            let message = format!(
+                "a recovery may have lost writes between {until} and {oldest}, so it has no snapshot at {at}; nothing \
+                 was changed; start again at a newer timestamp"
+            );
+            Err(Error::definite(Reason::SnapshotTooOld, message))
+        }
         Some(Break { oldest, .. }) => {
             let message = format!(
-                "the snapshot at {at} precedes the restore or promotion that brought these keys here (the oldest is \
-                 {oldest}); nothing was changed; start again at a newer timestamp"
+                "the snapshot at {at} precedes the restore, promotion or recovery that brought these keys here (the \
+                 oldest is {oldest}); nothing was changed; start again at a newer timestamp"
             );
             Err(Error::definite(Reason::SnapshotTooOld, message))
         }
@@ -89,7 +98,7 @@ mod tests {
             check(std::slice::from_ref(one), Some(&all), all.get(id), ts(at), touches).err().map(|error| error.reason)
         };
 
-        let promotion = Break { version: CatalogVersion(1), oldest: ts(10), ranges: Vec::new(), held: Vec::new() };
+        let promotion = Break::of_all_keys(CatalogVersion(1), ts(10));
         assert_eq!([0, 1, 2].map(|id| refusal(&promotion, id, "k", 9)), [OLD; 3]);
         assert_eq!([0, 1, 2].map(|id| refusal(&promotion, id, "k", 10)), [None; 3]);
         assert_eq!([7, 8].map(|at| refusal(&promotion, 3, "k", at)), [OLD, None]);
@@ -97,6 +106,11 @@ mod tests {
         let hours = |n: u64| ts((n * CLOCK_MARGIN_MS) << 16);
         assert_eq!([1, 2].map(|n| check_future(std::slice::from_ref(&promotion), hours(n)).is_ok()), [false, true]);
         assert_eq!(refusal(&pending, 0, "k", 11), Some(Reason::RouteFenced));
+
+        let recovery = Break { readable_until: Some(ts(7)), ..promotion.clone() };
+        for id in [0, 1, 2, 3] {
+            assert_eq!([7, 8, 9, 10].map(|at| refusal(&recovery, id, "k", at)), [None, OLD, OLD, None]);
+        }
 
         let restore = |id, prefix: &'static str| Break {
             ranges: vec![(KeyspaceId(id), Interval::prefix(prefix))],

@@ -100,7 +100,11 @@ mod tests {
             [b"a", b"b"].map(|key| was_taken_over(&lineage, &Keyspaces::default(), KeyspaceId::DEFAULT, key))
         };
         let broken = |oldest, ranges| Lineage {
-            breaks: vec![Break { version: CatalogVersion(1), oldest, ranges, held: vec![Timestamp::from_raw(5)] }],
+            breaks: vec![Break {
+                ranges,
+                held: vec![Timestamp::from_raw(5)],
+                ..Break::of_all_keys(CatalogVersion(1), oldest)
+            }],
             ..Lineage::default()
         };
         let ancestors = ClusterHistory::unknown(ClusterId([1; 16])).bequeath(Descent::Recovery, long_ago);

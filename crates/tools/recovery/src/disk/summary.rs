@@ -112,7 +112,7 @@ fn scan(
     let (mut last_commit, mut prefixes, mut decoded) = (None, BTreeMap::new(), Ok(()));
     snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |key, at, _| {
         let fallback = || keyspaces.of_legacy_key(&key)?.prefix.clone();
-        if let Some(prefix) = primary_of(&key).map(|(prefix, _)| prefix).or_else(fallback) {
+        if let Some(prefix) = primary_of(&key, keyspaces).map(|(prefix, _)| prefix).or_else(fallback) {
             prefixes.entry(Key(prefix)).and_modify(|newest| *newest = at.max(*newest)).or_insert(at);
         }
         last_commit = last_commit.max(Some(at));
@@ -172,6 +172,7 @@ fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
         .map(|(name, roles)| KnownUser { name: name.clone(), roles: Vec::from_iter(roles.iter().cloned()).join(" ") });
     Some(CatalogSummary {
         version: meta.version,
+        cluster_version: meta.cluster_version.map(|version| (version.major, version.minor)),
         next: NextIds {
             node: meta.next_node,
             group: meta.next_group,

@@ -85,8 +85,11 @@ impl Findings {
 pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planned {
     let (known, is_certain) = (evidence.keyspaces(), evidence.is_intact(GroupId::DEFAULT));
     let (mut planned, mut stored) = (Planned::default(), BTreeSet::new());
-    let found: BTreeSet<_> =
-        ranges.iter().flat_map(|range| stored_keys(evidence, range)).filter_map(|(key, _)| primary_of(key)).collect();
+    let found: BTreeSet<_> = ranges
+        .iter()
+        .flat_map(|range| stored_keys(evidence, range))
+        .filter_map(|(key, _)| primary_of(key, known))
+        .collect();
     for (prefix, id) in found {
         if known.marker().is_some_and(|marker| prefix.starts_with(marker)) {
             stored.insert(id);

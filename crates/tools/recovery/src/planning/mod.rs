@@ -8,9 +8,11 @@
 //! - Each group gets one voter, and each key one owner.
 //! - A range that no survivor holds is an error, unless the operator accepts it as empty.
 //! - Time resumes above the survivors' stored timestamps and the median of their clocks.
+//! - No snapshot is readable between the survivors' last timestamp and the time at which the cluster resumes.
 //! - No credential or right that may have been revoked works again, unless the operator accepts that.
 //! - The new cluster's id derives from the plan, so the same input gives the same cluster.
 
+mod breaks;
 mod evidence;
 mod groups;
 mod keyspaces;
@@ -77,13 +79,16 @@ pub fn plan(inspections: &[Inspection], options: PlanOptions) -> Result<Plan, Re
         store: one.store,
         fingerprint: one.fingerprint,
     };
-    let keyspaces::Planned { map: keyspace_map, keyspaces, warnings } = keyspaces::plan(&evidence, &ranges, ceiling);
+    let keyspaces::Planned { map, keyspaces, warnings } = keyspaces::plan(&evidence, &ranges, ceiling);
+    let issued_until = evidence.replicas().map(|replica| replica.highest).max().unwrap_or_default();
+    let keyspace_map = breaks::add(&evidence, map, issued_until, ceiling);
     let users = users::plan(&evidence, options.keep_users);
     let mut plan = Plan {
         format: FORMAT,
         old_cluster: inspections[0].cluster,
         new_cluster: inspections[0].cluster,
         ceiling,
+        issued_until,
         survivors: evidence.nodes.values().map(survivor).collect(),
         lost_nodes: evidence.known_nodes().filter(|node| !evidence.nodes.contains_key(node)).collect(),
         transactions: transactions::plan(&evidence, &ranges),

@@ -52,7 +52,8 @@ async fn recover(replicas: [&[i64]; 3], condition: Condition, expected: &str) {
     for group in cluster.groups() {
         cluster.wait_caught_up(group, TIMEOUT).await.unwrap();
     }
-    let is_saved = async || keyspaces::read(&cluster.dir().join("node-1")).unwrap().get(2).map(drop).ok_or("not yet");
+    let is_saved =
+        async || keyspaces::read(&cluster.dir().join("node-1")).unwrap().named("later").map(drop).ok_or("not yet");
     eventually("node 1 to save both names", is_saved).await;
     cluster.kill_all().unwrap();
 

@@ -3,6 +3,7 @@
 mod keyspaces;
 mod phases;
 mod runbook;
+mod snapshots;
 mod survivors;
 
 use drover_client::NodeId;

@@ -43,9 +43,9 @@ pub(super) fn remove(name: &str) -> Command {
     Command::Drop { name: name.to_owned() }
 }
 
-/// A cluster with a reserved marker, after `commands`.
+/// A cluster with a reserved marker, after `commands`. At its version, keyspace ids count from 1.
 pub(super) fn reserved(commands: impl IntoIterator<Item = Command>) -> World {
-    let mut world = World::stable();
+    let mut world = World::at_version(Version::new(0, 8));
     let first = [Command::DrawMarker { marker: marker(1) }, Command::MarkerReserved { marker: marker(1) }];
     first.into_iter().chain(commands).for_each(|command| drop(world.keyspace(command).unwrap()));
     world
@@ -72,6 +72,28 @@ impl World {
     pub(super) fn drive_keyspace(&mut self, id: u32, events: &[Event]) {
         events.iter().for_each(|event| drop(self.keyspace(self.keyspace_event(id, event)).unwrap()));
     }
+}
+
+#[test]
+fn new_ids_differ_between_clusters_once_the_version_allows_it_and_old_ids_stay() {
+    let ids = |first_node: u64| {
+        let mut world = reserved([plain("old")]);
+        world.register_all(1..=3, crate::features::RANDOM_KEYSPACE_IDS);
+        world.stabilize();
+        let mut rows: Vec<_> = world.catalog.rows().collect();
+        for row in &mut rows {
+            let CatalogRow::Node(node) = row else { continue };
+            node.presence.as_mut().unwrap().store = StoreId(u128::from(first_node + node.id.0).to_be_bytes());
+        }
+        world.rows = rows.iter().map(|row| (row.key(), row.clone())).collect();
+        world.catalog = Catalog::from_rows(rows).unwrap();
+        world.keyspace(plain("a")).unwrap();
+        world.keyspace(plain("b")).unwrap();
+        Vec::from_iter(world.catalog.keyspaces().map(|record| record.keyspace.id))
+    };
+    let base = crate::keyspace::FIRST_RANDOM_ID;
+    assert_eq!(ids(100), [1, base + 102, base + 103]);
+    assert_eq!(ids(900), [1, base + 902, base + 903]);
 }
 
 #[test]

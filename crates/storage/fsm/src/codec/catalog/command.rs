@@ -345,8 +345,13 @@ mod tests {
         let (ts, id, version) = (crate::state::tests::ts, HistoryId([0; 16]), CatalogVersion(3));
         let ancestors =
             vec![Ancestor { cluster: ClusterId([0; 16]), id: None, descent: Descent::Restore, until: ts(5) }];
-        let breaks =
-            vec![Break { version, oldest: ts(6), ranges: vec![(KeyspaceId(1), Interval::all())], held: vec![ts(4)] }];
+        let breaks = vec![Break {
+            version,
+            oldest: ts(6),
+            ranges: vec![(KeyspaceId(1), Interval::all())],
+            held: vec![ts(4)],
+            readable_until: None,
+        }];
         // `#` stands for an id.
         let bytes = |golden: &str| golden.replace('#', &"0".repeat(32)).into_bytes();
         let (ancestor, one_break) =

@@ -87,17 +87,56 @@ fn the_timestamp_step_outlives_the_catalog() {
 fn a_recovery_records_its_descent_and_the_breaks_outlive_the_catalog() {
     use drover_catalog::history::{Break, Descent};
     let oldest = Timestamp::from_raw(1 << 60);
-    let breaks = vec![Break { version: CatalogVersion(8), oldest, ranges: Vec::new(), held: Vec::new() }];
+    let breaks = vec![Break::of_all_keys(CatalogVersion(8), oldest)];
     let plan = plan(&[survivor(map(9, 1, Complete).with_breaks(breaks.clone()), "liI")], OPTIONS).unwrap();
     let lineage = |catalog: &Catalog| catalog.keyspace_registry().unwrap().lineage.clone();
     let catalog = rebuild(&Catalog::default(), &plan).unwrap();
-    assert!(plan.ceiling > oldest && catalog.routes().unwrap().keyspaces().breaks() == breaks);
+    assert!(plan.ceiling > oldest && catalog.routes().unwrap().keyspaces().breaks()[..1] == breaks);
     let parent = lineage(&catalog).ancestors[0];
     assert_eq!((parent.cluster, parent.id, parent.descent), (plan.old_cluster, None, Descent::Recovery));
 
     // Its cluster version is what the keyspaces prove, so the next recovery may not write a history.
     assert!(!catalog.at_least(features::HISTORY_IDS));
     assert_eq!(lineage(&rebuild(&catalog, &plan).unwrap()), lineage(&catalog));
+}
+
+#[test]
+fn a_recovery_refuses_what_no_survivor_can_have_issued_as_far_as_the_cluster_version_allows() {
+    use drover_catalog::history::Break;
+    let ms = |ms: u64| Timestamp::from_raw(ms << 16);
+    let recover = |cluster_version, keyspaces| {
+        let catalog = Some(CatalogSummary { cluster_version, ..Default::default() });
+        let replicas = [Replica { catalog, highest: ms(50), ..replica(1, INTACT) }, owner(2, INTACT, 1)];
+        let plan = plan(&[Inspection { clock: ms(90), keyspaces, ..node(1, replicas) }], OPTIONS).unwrap();
+        assert_eq!(Plan::decode(&plan.encode()).unwrap(), plan);
+        plan
+    };
+    for (version, expected) in [
+        (None, [false, true, false]),
+        (Some((0, 9)), [false, true, false]),
+        (Some((0, 8)), [true, true, false]),
+        (Some((0, 7)), [false; 3]),
+    ] {
+        let plan = recover(version, Keyspaces::default());
+        let catalog = rebuild(&Catalog::default(), &plan).unwrap();
+        let breaks = catalog.routes().unwrap().keyspaces().breaks();
+        let refused = [ms(50), ms(51), plan.ceiling].map(|at| breaks.iter().any(|one| one.refuses(at)));
+        assert_eq!(refused, expected, "{version:?}");
+        assert_eq!(catalog.keyspace_registry().unwrap().lineage.ancestors[0].until, ms(50));
+    }
+
+    let pending = Break::of_all_keys(CatalogVersion(8), Timestamp::MAX);
+    let plan = recover(None, map(9, 1, Complete).with_breaks(vec![pending]));
+    assert!(plan.keyspace_map.breaks().is_sorted_by_key(|one| one.oldest));
+}
+
+#[test]
+fn a_recovery_skips_the_ids_of_keyspaces_that_the_survivors_may_have_missed() {
+    for known in [1, 1 << 22] {
+        let plan = plan(&[survivor(map(9, known, Complete), "lii")], OPTIONS).unwrap();
+        let catalog = rebuild(&Catalog::default(), &plan).unwrap();
+        assert!(catalog.keyspace(known).is_some() && catalog.keyspace_registry().unwrap().last_id > known + 60_000);
+    }
 }
 
 #[test]
