@@ -11,7 +11,7 @@ use super::text;
 #[serde(deny_unknown_fields)]
 pub struct Keyspace {
     pub name: String,
-    /// Distinguishes the keyspaces of one chain that had the same name. A restore gets a new id.
+    /// Distinguishes the keyspaces of one chain that had the same name. A restore or a standby gets a new id.
     pub(crate) id: u32,
     /// The prefix of `default` that it was created from, or empty.
     #[serde(with = "text")]

@@ -1,5 +1,6 @@
 //! Plans how a standby writes a new backup's rows while it still keeps the keyspaces of the previous backup.
 
+use drover_catalog::keyspace::FIRST_RANDOM_ID;
 use drover_client::Interval;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,20 @@ pub struct Staged {
     pub to_keyspace: Option<String>,
     #[serde(with = "text")]
     pub keys: Interval,
+}
+
+impl Staged {
+    /// The `number`th staging keyspace of the round that applies `backup`.
+    pub fn new(backup: &BackupJob, number: usize, to_keyspace: Option<String>, keys: Interval) -> Self {
+        Self { keyspace: format!("standby-{}-{number}", backup.id), to_keyspace, keys }
+    }
+}
+
+/// The keyspaces of the standby whose id the source may have given to another keyspace. They were created before
+/// cluster version 0.9, when every cluster counted from 1.
+pub fn misnumbered(found: &[Keyspace], backup: &BackupJob) -> Vec<Keyspace> {
+    let differs = |old: &Keyspace| backup.keyspaces.iter().any(|new| is_alike(old, new) && old.id != new.id);
+    found.iter().filter(|old| old.id < FIRST_RANDOM_ID && differs(old)).cloned().collect()
 }
 
 /// Whether the standby's keyspace `old` can become `new`. An adoption cannot be undone.
@@ -50,9 +65,9 @@ pub fn stage(pieces: Vec<Piece>, backup: &BackupJob, kept: &[Keyspace]) -> (Vec<
     }
     let mut staged = Vec::new();
     for mut piece in blocked {
-        let keyspace = format!("standby-{}-{}", backup.id, staged.len());
-        let to_keyspace = piece.to_keyspace.replace(keyspace.clone());
-        staged.push(Staged { keyspace, to_keyspace, keys: piece.target.clone() });
+        let one = Staged::new(backup, staged.len(), piece.to_keyspace.take(), piece.target.clone());
+        piece.to_keyspace = Some(one.keyspace.clone());
+        staged.push(one);
         direct.push(Piece { mode: Mode::Compare, ..piece });
     }
     (direct, staged)
@@ -72,4 +87,21 @@ pub fn reversible(backup: &BackupJob, found: &[Keyspace], staged: &[Staged]) -> 
     }
     all.extend(staged.iter().map(|one| Keyspace { name: one.keyspace.clone(), ..Keyspace::default() }));
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use drover_client::Timestamp;
+
+    use super::*;
+    use crate::Id;
+
+    #[test]
+    fn only_a_low_id_that_differs_from_the_sources_is_replaced() {
+        let keyspace = |(name, id): (&str, u32)| Keyspace { name: name.into(), id, ..Keyspace::default() };
+        let mut backup = BackupJob::new(Id::new(Timestamp::ZERO, 1), "source".into(), Timestamp::ZERO);
+        backup.keyspaces = [("same", 1), ("shop", 3), ("random", 4), ("new", FIRST_RANDOM_ID + 9)].map(keyspace).into();
+        let found = [("same", 1), ("shop", 2), ("new", 3), ("left", 4), ("random", FIRST_RANDOM_ID + 1)].map(keyspace);
+        assert_eq!(Vec::from_iter(misnumbered(&found, &backup).into_iter().map(|one| one.name)), ["shop", "new"]);
+    }
 }

@@ -34,6 +34,10 @@ pub struct Position {
     /// The settings of `applied`, until they are imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Settings>,
+    /// The standby's own settings, while `staged` gives keyspaces new ids. Dropping those deletes their grants and
+    /// quotas. Stored only from cluster version 0.9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub renumbering: Option<Settings>,
     /// The largest observed lead of the source's clock in milliseconds, and the raw timestamp of the last backup that
     /// showed a lead. Stored only from cluster version 0.8.
     #[serde(default, skip_serializing_if = "crate::format::is_default")]
@@ -74,7 +78,7 @@ impl Position {
         if position.cluster == cluster {
             return Ok(position);
         }
-        Ok(Self { cluster, applied: None, staged: None, settings: None, ..position })
+        Ok(Self { cluster, applied: None, staged: None, settings: None, renumbering: None, ..position })
     }
 
     /// Whether keyspace or settings changes of `applied` are still pending. Finishing them needs no repository.

@@ -155,7 +155,10 @@ impl Claim {
     async fn finish_keyspaces(&mut self) -> Result<()> {
         self.is_spent = true;
         let Some(staged) = self.position.staged.take() else { return Ok(()) };
-        self.connection.change_keyspaces(self.applied()?, &staged).await
+        match self.position.renumbering.take() {
+            Some(settings) => self.connection.finish_renumbering(self.applied()?, &staged, &settings).await,
+            None => self.connection.change_keyspaces(self.applied()?, &staged).await,
+        }
     }
 
     /// Records the applied backup for the status, and the snapshot at which readers see exactly that backup.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use drover_client::{DEFAULT_KEYSPACE, KeyspaceState};
+use drover_client::{DEFAULT_KEYSPACE, Interval, KeyspaceState};
 use futures::TryStreamExt;
 
 use crate::cluster::retry;
@@ -24,15 +24,16 @@ impl Connection {
         let (staging, old): (Vec<_>, Vec<_>) = unwanted(&found.named, backup).into_iter().partition(is_staging);
         self.drop_keyspaces(&old).await?;
         self.set_up_keyspaces(&backup.keyspaces).await?;
-        for one in staged.iter().filter(|one| found.get(&one.keyspace).is_some()) {
-            self.unstage(one).await?;
+        for Staged { keyspace, to_keyspace, keys } in staged.iter().filter(|one| found.get(&one.keyspace).is_some()) {
+            self.copy_rows(keyspace, to_keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE), keys).await?;
         }
         self.drop_keyspaces(&staging).await
     }
 
-    async fn unstage(&self, Staged { keyspace, to_keyspace, keys }: &Staged) -> Result<()> {
-        let from = self.keyspace(keyspace).await?;
-        let to = self.keyspace(to_keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE)).await?;
+    /// Makes `keys` of the keyspace `to` equal to those of `from`.
+    pub(super) async fn copy_rows(&self, from: &str, to: &str, keys: &Interval) -> Result<()> {
+        let from = self.keyspace(from).await?;
+        let to = self.keyspace(to).await?;
         let (mut batcher, mut after) = (Batcher::new(keys.clone(), to.route_starts().await?, BATCH_ROWS), None);
         loop {
             // Read each page at a new snapshot, because a single snapshot would expire during a long copy.

@@ -3,6 +3,7 @@
 //!
 //! `claim` makes this process the only writer, and stores its position. `apply` brings the standby to one backup, using
 //! `keyspaces` and `settings`. `promote` turns the standby into an ordinary cluster. `plan::standby` plans each round.
+//! `renumber` replaces the keyspace ids of a standby that release 0.8 has filled.
 //!
 //! # Invariants
 //!
@@ -14,6 +15,7 @@ mod apply;
 mod claim;
 mod keyspaces;
 mod promote;
+mod renumber;
 mod settings;
 
 use std::time::Duration;
@@ -134,10 +136,13 @@ impl Follower {
         let (target, warning) = target?;
         let now = claim.connection.now().await?;
         self.poll.see(target.job.at, Period::of(&catalog, &target.job), now);
-        if claim.position.has(&target.job) && !claim.position.is_unfinished() {
-            return Ok(Step::Idle { warning, pause: self.poll.pause(now) });
-        }
-        Ok(Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)))
+        let step = match claim.position.has(&target.job) && !claim.position.is_unfinished() {
+            true => Step::Idle { warning, pause: self.poll.pause(now) },
+            false => Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)),
+        };
+        // Last, so that a failure keeps no backup from being applied. Its warning matters only to a promotion.
+        claim.renumber().await?;
+        Ok(step)
     }
 
     /// Chooses the backup to apply. Also returns a warning if the operator might have meant another source cluster.

@@ -95,6 +95,7 @@ async fn promote(
     let finished = async {
         let began = claim.connection.now().await?;
         let mut warnings = complete(&mut claim).await?;
+        warnings.extend(claim.renumber().await?);
         warnings.extend(claim.record_descent(began).await?);
         claim.open_keyspaces().await?;
         Ok(promoted(claim.send(Step::Finish).await?, warnings))

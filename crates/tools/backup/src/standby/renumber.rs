@@ -1,0 +1,80 @@
+//! Gives new ids to keyspaces that a standby created before cluster version 0.9.
+//!
+//! Every cluster then counted its ids from 1, so the id that a client of the source holds may belong to another keyspace
+//! here. An id is part of each stored key. The rows are therefore staged, the keyspace is dropped and created again, and
+//! the rows are copied back. None of that needs the repository.
+
+use drover_catalog::features;
+use drover_catalog::keyspace::MAX_KEYSPACES;
+use drover_client::Interval;
+
+use super::claim::Claim;
+use crate::cluster::retry;
+use crate::plan::staging::{Staged, misnumbered};
+use crate::{BackupJob, Cluster, Connection, Keyspace, Result, Settings};
+
+impl Claim {
+    /// Renumbers the keyspaces that need it. The last round must have ended. Returns a warning if the cluster version
+    /// does not allow it.
+    pub async fn renumber(&mut self) -> Result<Option<String>> {
+        loop {
+            let found = self.connection.keyspaces().await?.named;
+            let mut keyspaces = misnumbered(&found, self.applied()?);
+            if keyspaces.is_empty() {
+                return Ok(None);
+            }
+            if self.connection.version().await? < Some(features::RANDOM_KEYSPACE_IDS) {
+                return Ok(Some(
+                    "below cluster version 0.9, the source's keyspace ids may belong to other keyspaces here: restart \
+                     the gRPC clients that keep one"
+                        .to_owned(),
+                ));
+            }
+            // Each needs a staging keyspace.
+            keyspaces.truncate(MAX_KEYSPACES.saturating_sub(self.applied()?.keyspaces.len()).max(1));
+            self.stage(keyspaces).await?;
+            self.finish().await?;
+        }
+    }
+
+    /// Copies the rows of `keyspaces` aside, and commits to putting them back.
+    async fn stage(&mut self, keyspaces: Vec<Keyspace>) -> Result<()> {
+        self.is_spent = true;
+        let mut staged = Vec::new();
+        for Keyspace { name, .. } in keyspaces {
+            let one = Staged::new(self.applied()?, staged.len(), Some(name.clone()), Interval::all());
+            self.connection.set_up_keyspace(&Keyspace { name: one.keyspace.clone(), ..Keyspace::default() }).await?;
+            self.connection.copy_rows(&name, &one.keyspace, &one.keys).await?;
+            staged.push(one);
+        }
+        let mut settings = self.connection.settings().await?;
+        self.connection.limits().await?.add_to(&mut settings);
+        self.position.staged = Some(staged);
+        self.position.renumbering = Some(settings);
+        // If a recovery of the standby voids this position, the next round must import the grants and quotas again.
+        self.position.imported.checksum = 0;
+        // The new keyspaces would look empty at the held snapshot.
+        self.progress.consistent_at = None;
+        self.record().await
+    }
+}
+
+impl Connection {
+    /// Replaces the destinations of `staged`, and gives them their grants and quotas from `settings` again. Repeat the
+    /// call to finish after an interruption.
+    pub(super) async fn finish_renumbering(
+        &self,
+        backup: &BackupJob,
+        staged: &[Staged],
+        settings: &Settings,
+    ) -> Result<()> {
+        let mut old = misnumbered(&self.keyspaces().await?.named, backup);
+        old.retain(|old| staged.iter().any(|one| one.to_keyspace.as_ref() == Some(&old.name)));
+        self.drop_keyspaces(&old).await?;
+        self.change_keyspaces(backup, staged).await?;
+        let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
+        self.set_limits(settings, &filled).await?;
+        retry!(self.client.import_access(&settings.access))?;
+        Ok(())
+    }
+}
