@@ -25,7 +25,7 @@ use drover_backup::{
     Access, Cluster, Connection, CreateOptions, Error, Existing, Id, Identities, Location, Progress, Repository,
     RestoreOptions, Retention, Runner, Tally,
 };
-use drover_client::{Descent, Reason};
+use drover_client::Reason;
 pub use job::quoted;
 use job::{Unit, with_bar};
 pub use report::moment;
@@ -199,19 +199,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     };
     close(repository).await;
     let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
-    let is_default_backup = options.id.is_none() && !options.resume;
-    let is_default_range = is_default_backup && options.range.is_none();
-    // A drill that restored the last backup looks like a replacement.
-    if let Some(old) = catalog.complete().find(|old| source.succeeds(&old.job) == Some(Descent::Restore))
-        && is_default_backup
-        && options.source.is_none()
-    {
-        notice(&format!(
-            "warning: backup {} is of a cluster that was itself restored; if that was a drill, use --source {} instead",
-            source.id,
-            old.job.source()
-        ));
-    }
+    let is_default_range = options.id.is_none() && !options.resume && options.range.is_none();
     let related = || catalog.complete().filter(|other| other.job.same_history(source) || !source.is_whole());
     if let Some(other) = related().find(|other| !restored.job.range.covers(&other.job.range))
         && is_default_range

@@ -99,11 +99,11 @@ impl BackupJob {
             }
     }
 
-    /// Returns how this backup's cluster descends from the cluster of `old`. Returns `None` unless it took over all the
-    /// data in `old`, and `old` is no later than this history's first backup.
-    pub fn succeeds(&self, old: &Self) -> Option<Descent> {
-        let own = self.history.as_ref().filter(|own| old.at <= own.since && !self.same_history(old))?;
-        let ancestor = own.of.descent_from(&old.history().ok()?)?;
-        (ancestor.descent != Descent::Upgrade && old.at <= ancestor.until).then_some(ancestor.descent)
+    /// Whether a promotion or a recovery has taken over all the data in `old`, and `old` is no later than this history's
+    /// first backup. A restore replaces nothing, because it may be a drill.
+    pub(crate) fn replaces(&self, old: &Self) -> bool {
+        let own = self.history.as_ref().filter(|own| old.at <= own.since && !self.same_history(old));
+        let ancestor = own.and_then(|own| own.of.descent_from(&old.history().ok()?));
+        ancestor.is_some_and(|one| matches!(one.descent, Descent::Promotion | Descent::Recovery) && old.at <= one.until)
     }
 }

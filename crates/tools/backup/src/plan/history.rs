@@ -1,12 +1,12 @@
 //! Which cluster's backups a restore or a standby uses, if a repository has those of several.
 //!
-//! A history is *replaced* when a descendant took over the data of its last backup, and began its own backups after
-//! that one. A history that kept taking backups, like the source of a restore drill, is not replaced: it has writes
-//! that the descendant lacks. If several histories remain, the operator must choose, because the newest backup may come
+//! A history is *replaced* when a promotion or a recovery took over the data of its last backup, and began its own
+//! backups after that one. A history that kept taking backups is not replaced: it has writes that the descendant lacks.
+//! If several histories remain, the operator must choose, because the newest backup may come from a restore drill, or
 //! from a newly founded, empty cluster.
 
 use bytesize::ByteSize;
-use drover_client::{Descent, Timestamp};
+use drover_client::Timestamp;
 
 use super::restore::dated;
 use crate::error::refuse;
@@ -44,7 +44,7 @@ fn lines<'a>(backups: impl Iterator<Item = &'a Backup>, source: Option<&str>) ->
 }
 
 fn not_replaced<'a>(lines: &[Line<'a>]) -> Vec<Line<'a>> {
-    let is_replaced = |old: &Line<'_>| lines.iter().any(|new| new.newest.job.succeeds(&old.newest.job).is_some());
+    let is_replaced = |old: &Line<'_>| lines.iter().any(|new| new.newest.job.replaces(&old.newest.job));
     let left: Vec<_> = lines.iter().filter(|line| !is_replaced(line)).copied().collect();
     // Two clusters may have restored each other's backups.
     if left.is_empty() { lines.to_vec() } else { left }
@@ -87,8 +87,7 @@ pub fn choose<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Back
 /// repository. An error says why the standby cannot follow. `applied` is the last backup that it applied; if there is
 /// none, `begun` names the cluster whose backup it has started to apply.
 ///
-/// The standby switches to a descendant history automatically. The exception is a restore under another cluster id,
-/// which may be a drill.
+/// The standby switches automatically to a history that has replaced its own.
 pub fn follow<'a>(
     catalog: &'a Catalog,
     source: Option<&str>,
@@ -112,8 +111,6 @@ pub fn follow<'a>(
     others.retain(|Line { newest, .. }| {
         !newest.job.same_history(last) && own.is_none_or(|own| newest.job.at > own.oldest)
     });
-    let takes_over =
-        |new: &BackupJob| new.succeeds(last).is_some_and(|how| how != Descent::Restore || new.cluster == last.cluster);
     let all = || choices(catalog, &Vec::from_iter(own.into_iter().chain(others.iter().copied())));
     match (own, &others[..]) {
         (Some(own), []) => Ok((own.newest, None)),
@@ -121,7 +118,7 @@ pub fn follow<'a>(
             "the repository has no complete backup of all keys of cluster {}; nothing was changed; see `drover backup list`",
             last.cluster
         ),
-        (_, [next]) if takes_over(&next.newest.job) => Ok((next.newest, None)),
+        (_, [next]) if next.newest.job.replaces(last) => Ok((next.newest, None)),
         (Some(own), _) if others.iter().all(|other| other.began() < last.at) => {
             let flags =
                 std::iter::once(&own).chain(&others).map(|line| format!("--source {}", line.newest.job.source()));
@@ -133,7 +130,7 @@ pub fn follow<'a>(
         }
         _ => refuse!(
             "the standby has stopped following, because the newest backups are of another history than its data, such \
-             as a cluster that was founded again; nothing was changed; choose one with {}",
+             as a cluster that was restored or founded again; nothing was changed; choose one with {}",
             all()
         ),
     }

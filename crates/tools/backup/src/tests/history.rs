@@ -38,6 +38,23 @@ async fn a_site_that_is_founded_again_neither_continues_nor_prunes_nor_hides_its
 }
 
 #[tokio::test]
+async fn a_plain_restore_lists_a_drill_and_its_source_instead_of_choosing_the_drill() {
+    let world = World::default();
+    world.source.data().history = Some(upgraded(1));
+    world.source.write("a", Some("real"), None);
+    let production = world.backup(full()).await;
+    let drill = site(history('d'));
+    drill.write("a", Some("edited"), None);
+    let edited = world.runner(&drill).await.create(&full()).await.unwrap().backup.job;
+
+    for job in [&production, &edited] {
+        assert_fails(world.restored(RestoreOptions::default()).await, &format!("--source {} for 1 rows", job.source()));
+    }
+    let options = RestoreOptions { source: Some(production.source()), ..RestoreOptions::default() };
+    assert_eq!(world.restored(options).await.unwrap(), world.source.rows());
+}
+
+#[tokio::test]
 async fn an_abandoned_history_is_deleted_whole_unless_it_is_the_only_one() {
     let abandon = |source: String| Retention::Abandon(source.parse().unwrap());
     let (world, first) = World::changed().await;
@@ -112,14 +129,16 @@ fn backups(names: &str) -> (Catalog, Vec<BackupJob>) {
 fn only_a_history_that_has_replaced_all_others_needs_no_flag() {
     #[rustfmt::skip]
     let cases = [
-        ("au", Some("u1")), ("aup", Some("p2")), ("ap", Some("p1")), ("ud", Some("d1")), ("upg", Some("g2")),
-        ("ug", Some("g1")), ("ufs", Some("s2")), ("auv", Some("v2")),
+        ("au", Some("u1")), ("aup", Some("p2")), ("ap", Some("p1")), ("upg", Some("g2")), ("ug", Some("g1")),
+        ("auv", Some("v2")),
+        // A restore may be a drill, also under its source's cluster id.
+        ("ud", None), ("ufs", None), ("ue", None),
         // Unrelated, also under one id.
         ("uf", None), ("af", None), ("ua", None), ("ux", None), ("xu", None), ("fv", None),
         // Siblings, and a source that goes on beside a drill or after a promotion.
         ("upq", None), ("udu", None), ("udud", None), ("upup", None),
         // A descendant that lacks the writes of the last backup.
-        ("ue", Some("e1")), ("ur", Some("r1")), ("uue", None), ("uur", None),
+        ("ur", Some("r1")), ("uue", None), ("uur", None),
     ];
     for (names, expected) in cases {
         let (catalog, _) = backups(names);
@@ -143,9 +162,9 @@ fn a_standby_follows_its_history_and_its_successor_and_stops_for_any_other() {
     let stopped = "the standby has stopped following";
     #[rustfmt::skip]
     let cases = [
-        ("au", 0, "u1"), ("up", 0, "p1"), ("ufs", 0, "s2"), ("xu", 1, "u1"), ("up", 1, "p1"),
+        ("au", 0, "u1"), ("up", 0, "p1"), ("ufs", 2, "s2"), ("ud", 1, "d1"), ("xu", 1, "u1"), ("up", 1, "p1"),
         ("uf", 0, stopped), ("af", 0, stopped), ("ux", 0, stopped), ("ud", 0, stopped), ("upq", 0, stopped),
-        ("ue", 0, "e1"), ("uue", 1, stopped), ("uur", 1, stopped),
+        ("ufs", 0, stopped), ("ue", 0, stopped), ("uue", 1, stopped), ("uur", 1, stopped),
         ("fv", 0, stopped),
         // Both clusters still take backups, so the standby stays with its history and warns.
         ("udu", 0, "u2!"), ("udud", 0, "u2!"), ("upu", 1, "p1!"),
