@@ -6,7 +6,7 @@ import grpc
 from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
-from drover import DefiniteError, Entry, _dial, _holder, _status
+from drover import DefiniteError, Entry, _dial, _holder, _position, _status
 
 CASES = 5000
 
@@ -32,6 +32,19 @@ def test_a_lock_value_is_refused_or_encodes_to_the_same_bytes():
         accepted += 1
         assert holder.token < 2**64
         assert _holder.encode(value.split(b" ")[1].decode(), holder.token, holder.value) == value
+    assert 0 < accepted < CASES
+
+
+def test_a_position_is_refused_or_has_the_same_text():
+    accepted = 0
+    for data in mutations(b"1798444805120.65535@" + b"0a" * 16):
+        text = data.decode("latin-1")
+        try:
+            position = _position.Position.parse(text)
+        except ValueError:
+            continue
+        accepted += 1
+        assert str(position) == text
     assert 0 < accepted < CASES
 
 

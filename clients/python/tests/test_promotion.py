@@ -84,3 +84,22 @@ def test_a_client_follows_two_promotions_and_ends_what_it_had_begun(api, stack, 
     balancer.target = first.endpoints[0]
     with pytest.raises(DefiniteError):
         db.with_timeout(5).get("k0")
+
+
+@pytest.mark.deep
+def test_a_position_that_the_old_site_issued_after_the_promotion_is_refused(stack, tmp_path):
+    old, new = (site(stack, tmp_path, name) for name in ("old", "new"))
+    old.cli("backup", "create", tmp_path / "backups")
+    with new.spawn("standby", "follow", tmp_path / "backups") as follower:
+        assert "applied backup" in follower.stdout.readline()
+        follower.kill()
+    new.cli("standby", "promote", tmp_path / "backups", "--yes")
+    with old.connect() as db, db.watch("k") as watch:
+        lost = db.put("k", "lost")
+        assert next(watch).commit_ts == lost
+    assert old.cli("watch", "k", "--after", watch.position, "--until", str(watch.resolved_ts)) == ""
+
+    with new.connect() as restarted:
+        wait_for(lambda: restarted.timestamp() > watch.resolved_ts)
+        with pytest.raises(SnapshotTooOldError, match="another history"):
+            restarted.watch("k", after=watch.position)

@@ -37,6 +37,17 @@ def test_resuming_inside_a_transaction_returns_all_of_it(db):
         assert resumed.resolved_ts >= events[0].commit_ts
 
 
+def test_a_position_resumes_a_watch_only_in_its_own_history(db):
+    with db.watch(prefix="") as watch:
+        events = write_pair(db)
+        assert next(watch) == events[0]
+    with db.watch(prefix="", after=watch.position) as resumed:
+        assert resumed.poll(TIMEOUT) == events
+    timestamp, _ = watch.position.split("@")
+    with pytest.raises(SnapshotTooOldError, match="another history"):
+        db.watch(prefix="", after=f"{timestamp}@{'ab' * 16}")
+
+
 def test_a_disconnect_between_fragments_repeats_nothing(proxied, proxy):
     start, events = proxied.timestamp(), write_pair(proxied)
 

@@ -1,6 +1,6 @@
 //! The id, the history and the time of a cluster. Any user may ask for them.
 
-use drover_types::{ClusterId, Error, Interval, Timestamp};
+use drover_types::{ClusterId, Error, HistoryId, Interval, Timestamp};
 use drover_wire::proto::v1::{self, GetNodeStatusRequest, TxnBeginRequest};
 use drover_wire::{Ancestor, ClusterHistory, decode_history, encode_ancestors, encode_key_range};
 use tonic::{Code, Response, Status};
@@ -28,6 +28,17 @@ impl Client {
     pub async fn history(&self) -> Result<ClusterHistory, Error> {
         let call = self.read_any_node(|node, timeout_ms| async move { history_of(&node, timeout_ms).await });
         decode_history(call.await?).map_err(|_| malformed(Class::Read, "an invalid history"))
+    }
+
+    /// The history id of a pinned client's cluster. The cluster id stands for it below cluster version 0.8.
+    pub(crate) async fn history_name(&self) -> Result<HistoryId, Error> {
+        if let Some(id) = self.inner.caller.history_id() {
+            return Ok(id);
+        }
+        let ClusterHistory { cluster, id, .. } = self.history().await?;
+        // From now on, any other history refuses the client's calls.
+        self.inner.caller.learn_history(&cluster.to_string(), id.map(|id| id.to_string()).as_deref());
+        Ok(id.unwrap_or(HistoryId(cluster.0)))
     }
 
     /// Returns the secret that hides the bounds of encrypted backups. It is internal to backups.

@@ -147,4 +147,4 @@ pub use txn::{
     TransactionStatus,
 };
 pub use update::{Edit, Updated, WriteId};
-pub use watch::{EventKind, Watch, WatchBatch, WatchEvent, WatchQuery};
+pub use watch::{EventKind, Watch, WatchBatch, WatchEvent, WatchPosition, WatchQuery};

@@ -15,6 +15,7 @@ from ._lock import Lock
 from ._observer import Observer
 from ._opening import Opening
 from ._pool import REPLACED
+from ._position import Position
 from ._session import Session
 from ._subscription import Event
 from ._transaction import Transaction
@@ -243,18 +244,23 @@ class Client:
         prefix: Data | None = None,
         start: Data | None = None,
         end: Data | None = None,
-        after: int | None = None,
+        after: int | str | None = None,
         previous: bool = False,
     ) -> Opening[Watch]:
-        """Watches a key or a range for all writes after this call returns, or after the timestamp `after`."""
-        request = WatchCreate(after_ts=to_timestamp("after", after), previous=previous)
+        """Watches a key or a range for all writes after this call returns, or after a timestamp or a `position`."""
+        request = WatchCreate(previous=previous)
+        position = None
+        if isinstance(after, str):
+            position = Position.parse(after)
+        else:
+            request.after_ts = to_timestamp("after", after)
         if key is None:
             request.range.CopyFrom(Span.explicit(prefix, start, end).encode())
         elif prefix is None and start is None and end is None:
             request.key = to_bytes(key)
         else:
             raise ValueError("pass either a key or a range")
-        return Opening(open_watch(self._session, request))
+        return Opening(open_watch(self._session, request, position))
 
     def feed(
         self,

@@ -93,6 +93,11 @@ class Pool:
         """Whether the id was made for a replaced cluster. This one has no record of its write."""
         return write_id.endswith(self._earlier_tags)
 
+    def history_name(self) -> str | None:
+        """The history id that every call carries, once known. The cluster id stands for it below version 0.8."""
+        history = self._headers.get("drover-history")
+        return self._headers["drover-cluster"] if history == "none" else history
+
     def check_snapshot(self, at: int) -> None:
         """The old cluster may have run on, and its successor cannot recognize the timestamps from then."""
         if 0 < at < self._followed_at:

@@ -15,7 +15,7 @@ from .v1 import feed_pb2 as feeds
 from .v1 import keyspaces_pb2 as keyspaces
 from .v1 import kv_pb2 as kv
 from .v1 import txn_pb2 as txn
-from .v1.history_pb2 import ChangesRequest
+from .v1.history_pb2 import ChangesRequest, ClusterHistory, GetHistoryRequest
 
 Atomic = kv.IncrementRequest | kv.AppendValueRequest | kv.SwapRequest
 _KeyWrite = kv.PutRequest | kv.DeleteRequest | kv.CompareAndSetRequest | Atomic
@@ -24,9 +24,8 @@ _Read = kv.GetRequest | kv.LatestCommitTsRequest | kv.BatchGetRequest | kv.ScanR
 _WithOptions = _Write | _Read | kv.SettleRequest
 _TxnRequest = kv.TxnCommitRequest | txn.TxnBeginRequest | txn.TxnAbortRequest | txn.ReserveRequest
 _FeedWrite = feeds.AckFeedRequest | feeds.DropFeedRequest
-_Request = (
-    _WithOptions | _TxnRequest | _FeedWrite | feeds.ListFeedsRequest | keyspaces.GetKeyspaceRequest | ChangesRequest
-)
+_Lookup = feeds.ListFeedsRequest | keyspaces.GetKeyspaceRequest | GetHistoryRequest
+_Request = _WithOptions | _TxnRequest | _FeedWrite | _Lookup | ChangesRequest
 _OneKey = _KeyWrite | kv.GetRequest | kv.LatestCommitTsRequest
 
 # Seconds after its timeout for which a write can be settled.
@@ -90,6 +89,12 @@ class Session:
         now = (await self.call("Txn/Begin", txn.TxnBeginRequest(), txn.TxnBeginResponse)).start_ts
         self.clock.sample = (now, time.monotonic())
         return now
+
+    async def history_name(self) -> str:
+        if known := self.pool.history_name():
+            return known
+        found = await self.call("History/GetHistory", GetHistoryRequest(), ClusterHistory)
+        return found.id or found.cluster_id
 
     async def get(self, key: bytes, at: int = 0) -> Entry | None:
         response = await self.call("Kv/Get", kv.GetRequest(key=key, options=self.options(at)), kv.GetResponse)

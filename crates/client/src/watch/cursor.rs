@@ -56,6 +56,6 @@ impl Cursor {
                 std::mem::replace(&mut self.fragment, rest)
             }
         };
-        Ok(WatchBatch { events, resolved_ts })
+        Ok(WatchBatch { events, resolved_ts, position: None })
     }
 }

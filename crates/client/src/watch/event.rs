@@ -3,15 +3,19 @@ use drover_types::{Entry, Timestamp, Versioned};
 use drover_wire::decode_version;
 use drover_wire::proto::v1;
 
+use super::WatchPosition;
+
 /// Consecutive events of a watch. A transaction is never divided between batches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WatchBatch {
     /// Ordered by timestamp, then expiries before writes, then by key. Initial rows are ordered by key alone.
     pub events: Vec<WatchEvent>,
-    /// Exactly the events up to this timestamp have been returned, so another watch can resume
-    /// [after](super::WatchQuery::after) it. Zero while the initial scan is incomplete.
+    /// Exactly the events up to this timestamp have been returned. Zero while the initial scan is incomplete.
     pub resolved_ts: Timestamp,
+    /// What to save, to [resume](super::WatchQuery::resume) after this batch. `None` while the initial scan is
+    /// incomplete.
+    pub position: Option<WatchPosition>,
 }
 
 /// What happened to a key.

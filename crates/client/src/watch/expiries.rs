@@ -80,7 +80,7 @@ mod tests {
             let (mut expiries, mut now) = (Expiries::new(true), 0);
             let (mut written, mut pending, mut reported) = (Vec::new(), Vec::new(), Vec::new());
             let mut deliver = |events, resolved_ts| {
-                let mut batch = WatchBatch { events, resolved_ts: Timestamp::from_raw(resolved_ts) };
+                let mut batch = WatchBatch { events, resolved_ts: Timestamp::from_raw(resolved_ts), position: None };
                 expiries.add_to(&mut batch);
                 assert!(batch.events.iter().all(|event| event.timestamp <= batch.resolved_ts));
                 assert!(expiries.earliest().is_none_or(|at| at > batch.resolved_ts));

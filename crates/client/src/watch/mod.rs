@@ -14,11 +14,12 @@ mod event;
 mod expiries;
 mod feed;
 mod multiplexer;
+mod position;
 mod query;
 
 use std::time::Duration;
 
-use drover_types::{Error, Reason, Timestamp};
+use drover_types::{Error, HistoryId, Reason, Timestamp};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -28,6 +29,7 @@ use self::expiries::Expiries;
 use self::feed::Feed;
 pub(crate) use self::feed::{MAX_DOUBLINGS, RECONNECT};
 pub(crate) use self::multiplexer::Multiplexer;
+pub use self::position::WatchPosition;
 pub use self::query::WatchQuery;
 use crate::retry::is_temporary;
 use crate::{Client, Scan, ScanQuery};
@@ -46,6 +48,8 @@ pub struct Watch {
     feed: Feed,
     phase: Phase,
     start_ts: Timestamp,
+    /// The history that its positions name. The watches of locks have none.
+    history: Option<HistoryId>,
     expiries: Expiries,
     /// When to request progress. Only the response proves an expiry, so this may be early or late.
     expiry_due: Option<Instant>,
@@ -72,9 +76,12 @@ impl Client {
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
         let this = self.pinned();
+        let due = self.due();
+        let history = this.history_name().await?;
+        query.position.map_or(Ok(()), |position| position.check(history))?;
         this.inner.check_snapshot(query.after)?;
-        let mut watch = Watch::new(this, query);
-        match timeout_at(self.due(), watch.step()).await {
+        let mut watch = Watch { history: Some(history), ..Watch::new(this, query) };
+        match timeout_at(due, watch.step()).await {
             Ok(started) => started.map(|_| watch),
             Err(_) => Err(watch.interruption().cloned().unwrap_or_else(|| {
                 let message = "no node accepted the watch in time; nothing was changed; run `drover status`";
@@ -91,6 +98,7 @@ impl Watch {
             feed: Feed::new(client.clone(), query.clone()),
             phase: Phase::Starting,
             start_ts: Timestamp::ZERO,
+            history: None,
             expiries: Expiries::new(query.previous),
             expiry_due: None,
             returns_empty: query.progress.is_some(),
@@ -102,6 +110,16 @@ impl Watch {
     /// The timestamp after which the watch reports changes, and the snapshot of its initial scan.
     pub fn start_ts(&self) -> Timestamp {
         self.start_ts
+    }
+
+    /// The position at [`Watch::start_ts`]. With an initial scan, save it only once that is complete.
+    pub fn start_position(&self) -> WatchPosition {
+        self.position_at(self.start_ts).expect("`Client::watch` has started the watch")
+    }
+
+    fn position_at(&self, resolved_ts: Timestamp) -> Option<WatchPosition> {
+        let history = self.history.filter(|_| resolved_ts != Timestamp::ZERO)?;
+        Some(WatchPosition { resolved_ts, history })
     }
 
     /// Why the watch is reconnecting, if it is.
@@ -126,7 +144,7 @@ impl Watch {
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
         loop {
             if let Some(batch) = self.step().await.inspect_err(|error| self.fail(error))? {
-                return Ok(batch);
+                return Ok(WatchBatch { position: self.position_at(batch.resolved_ts), ..batch });
             }
         }
     }
@@ -185,6 +203,7 @@ impl Watch {
         Ok((self.query.initial && (is_last || !rows.is_empty())).then(|| WatchBatch {
             events: rows.into_iter().map(WatchEvent::initial).collect(),
             resolved_ts: if is_last { self.start_ts } else { Timestamp::ZERO },
+            position: None,
         }))
     }
 

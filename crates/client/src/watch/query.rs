@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use drover_types::{Interval, Timestamp};
 
+use super::WatchPosition;
+
 /// The shortest interval between notices that a node accepts.
 const MIN_PROGRESS: Duration = Duration::from_millis(100);
 /// Notices also prove that the node works, so every watch gets them this often.
@@ -12,6 +14,8 @@ const MAX_PROGRESS: Duration = Duration::from_secs(5);
 pub struct WatchQuery {
     pub(super) interval: Interval,
     pub(super) after: Option<Timestamp>,
+    /// The position that `after` was taken from, if any.
+    pub(super) position: Option<WatchPosition>,
     pub(super) initial: bool,
     pub(super) previous: bool,
     pub(super) expiries: bool,
@@ -21,13 +25,20 @@ pub struct WatchQuery {
 impl WatchQuery {
     /// Watches the puts and deletes in `interval` from now on.
     pub fn new(interval: Interval) -> Self {
-        Self { interval, after: None, initial: false, previous: false, expiries: false, progress: None }
+        Self { interval, after: None, position: None, initial: false, previous: false, expiries: false, progress: None }
     }
 
-    /// Starts after `timestamp`, such as the snapshot of a scan or the last `resolved_ts` of another watch.
+    /// Starts after `timestamp`, such as the snapshot of a scan.
     #[must_use]
     pub fn after(self, timestamp: Timestamp) -> Self {
-        Self { after: Some(timestamp), ..self }
+        Self { after: Some(timestamp), position: None, ..self }
+    }
+
+    /// Continues where another watch stopped. It fails with `SNAPSHOT_TOO_OLD` on any other cluster than that watch's,
+    /// including one that has replaced it.
+    #[must_use]
+    pub fn resume(self, position: WatchPosition) -> Self {
+        Self { after: Some(position.resolved_ts), position: Some(position), ..self }
     }
 
     /// First reports the rows that exist at the start, in key order. Their last batch, which may be empty, is the first

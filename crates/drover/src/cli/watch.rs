@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
 
 use clap::ArgGroup;
-use drover_client::{Error, Interval, Reason, Timestamp, Watch, WatchEvent, WatchQuery};
+use drover_client::{Error, Interval, Reason, Timestamp, Watch, WatchEvent, WatchPosition, WatchQuery};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::{Value, json};
 
@@ -35,9 +35,9 @@ pub struct Args {
 
 #[derive(Debug, clap::Args)]
 pub struct Options {
-    /// Start after this timestamp or RFC 3339 time [default: now]
-    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_bound)]
-    after: Option<Timestamp>,
+    /// Start after this position from --progress, timestamp or RFC 3339 time [default: now]
+    #[arg(long, value_name = "TIMESTAMP", value_parser = parse_start)]
+    after: Option<Start>,
     /// Exit after the changes up to and including this timestamp or time
     #[arg(long, value_name = "TIMESTAMP", value_parser = parse_bound)]
     until: Option<Timestamp>,
@@ -50,9 +50,32 @@ pub struct Options {
     /// Also print values that expire; keeps all keys with a TTL in memory
     #[arg(long)]
     expiries: bool,
-    /// Also print resolved timestamps, which --after can resume from
+    /// Also print resolved timestamps, each with the position that --after can resume from
     #[arg(long, alias = "progress-notify")]
     progress: bool,
+}
+
+/// The value of `--after`.
+#[derive(Debug, Clone, Copy)]
+enum Start {
+    Time(Timestamp),
+    Position(WatchPosition),
+}
+
+impl Start {
+    fn timestamp(self) -> Timestamp {
+        match self {
+            Self::Time(at) => at,
+            Self::Position(position) => position.resolved_ts(),
+        }
+    }
+}
+
+fn parse_start(text: &str) -> Result<Start, String> {
+    match text.contains('@') {
+        true => text.parse().map(Start::Position).map_err(|error: Error| error.message),
+        false => parse_bound(text).map(Start::Time),
+    }
 }
 
 /// Refuses etcd revisions and Unix times, which would be raw timestamps from before 2001.
@@ -63,10 +86,11 @@ fn parse_bound(text: &str) -> Result<Timestamp, String> {
 
 impl Options {
     fn query(&self, interval: Interval) -> WatchQuery {
-        let mut query = WatchQuery::new(interval);
-        if let Some(after) = self.after {
-            query = query.after(after);
-        }
+        let mut query = match self.after {
+            Some(Start::Time(at)) => WatchQuery::new(interval).after(at),
+            Some(Start::Position(position)) => WatchQuery::new(interval).resume(position),
+            None => WatchQuery::new(interval),
+        };
         query = if self.initial { query.initial() } else { query };
         query = if self.previous { query.previous() } else { query };
         query = if self.expiries { query.expiries() } else { query };
@@ -80,7 +104,7 @@ pub async fn run(global: &Global, Args { key, range, options }: Args, output: &m
         Some(key) => Interval::point(notation.parse_key(&key)?),
         None => range.interval(notation)?,
     };
-    if options.after.zip(options.until).is_some_and(|(after, until)| until < after) {
+    if options.after.zip(options.until).is_some_and(|(after, until)| until < after.timestamp()) {
         return Err(UsageError("--until is before --after; nothing was sent".to_owned()).into());
     }
     let client = global.connect().await?;
@@ -96,14 +120,16 @@ pub async fn run(global: &Global, Args { key, range, options }: Args, output: &m
     } else if io::stderr().is_terminal() {
         notice(&format!("watching after {start}; Ctrl-C stops"));
     }
-    let (mut resolved, mut waiter) = (if options.initial { Timestamp::ZERO } else { start }, Waiter::default());
+    let mut position = (!options.initial).then(|| watch.start_position());
+    let mut waiter = Waiter::default();
     loop {
-        if options.progress && resolved != Timestamp::ZERO {
-            let text = format!("{resolved}\tresolved");
-            global.print(output, &text, json!({ "type": "resolved", "timestamp": resolved.to_string() }))?;
+        if let Some(position) = position.filter(|_| options.progress) {
+            let resolved = position.resolved_ts().to_string();
+            let object = json!({ "type": "resolved", "timestamp": resolved, "position": position.to_string() });
+            global.print(output, &format!("{resolved}\tresolved\t{position}"), object)?;
         }
         output.flush()?;
-        if resolved == until {
+        if position.is_some_and(|position| position.resolved_ts() == until) {
             return Ok(Exit::Done);
         }
         let batch = waiter.next(&mut watch, Watch::next, Watch::interruption).await?;
@@ -113,7 +139,7 @@ pub async fn run(global: &Global, Args { key, range, options }: Args, output: &m
                 false => output.line(&event_line(notation, names, event))?,
             }
         }
-        resolved = batch.resolved_ts.min(until);
+        position = batch.position.map(|position| position.at_most(until));
     }
 }
 

@@ -57,6 +57,11 @@ pub const ALL: &[Decoder] = &[
     Decoder { name: "lua_struct", run: lua::structure, seeds: lua::structures },
     Decoder { name: "lua_source", run: lua::source, seeds: lua::sources },
     Decoder { name: "lock_value", run: drover_client::fuzzing::lock_value, seeds: drover_client::fuzzing::lock_values },
+    Decoder {
+        name: "watch_position",
+        run: drover_client::fuzzing::watch_position,
+        seeds: drover_client::fuzzing::watch_positions,
+    },
     Decoder { name: "timestamp_text", run: timestamp_text, seeds: timestamp_seeds },
     Decoder { name: "backup_catalog", run: backup::catalog, seeds: backup::catalogs },
     Decoder { name: "backup_key_file", run: backup::key_file, seeds: backup::key_files },

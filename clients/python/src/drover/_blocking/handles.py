@@ -81,8 +81,13 @@ class Watch(_Subscription[_watch.Watch]):
 
     @property
     def resolved_ts(self) -> int:
-        """Every event up to this timestamp has been returned. Pass it as `after` to resume."""
+        """Every event up to this timestamp has been returned."""
         return self._core.resolved_ts
+
+    @property
+    def position(self) -> str:
+        """`resolved_ts` and the cluster's history. Save it, and pass it as `after` to resume."""
+        return self._core.position
 
 
 class Feed(_Subscription[_feed.Feed]):

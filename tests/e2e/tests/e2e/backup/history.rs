@@ -1,6 +1,7 @@
 //! The timestamps of a source, and the history of its successor. `recovery::runbook` covers a recovery.
 
 use drover_client::{Descent, NodeId, Reason, WatchQuery};
+use drover_wire::proto::v1;
 
 use super::standby::two_sites;
 use super::*;
@@ -54,6 +55,41 @@ async fn an_indexer_cannot_resume_on_a_promoted_standby() {
     standby.expect("status", 0, &format!("promotion of cluster {}", old.cluster)).await;
     let shown = standby.json("status").await["history"].take();
     assert_eq!(text(&shown["ancestors"][0]["id"]), old.id.unwrap().to_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_position_that_the_old_site_issued_after_the_promotion_is_refused() {
+    let (source, standby) = two_sites(one_node).await;
+    source.run(&["backup create REPO"]).await;
+    let _follower = standby.follow("");
+    standby.wait_applied(&source).await;
+    standby.run(&["standby promote REPO --yes"]).await;
+
+    let mut watch = source.client.watch(Interval::all()).await.unwrap();
+    let start = watch.start_position();
+    let lost = source.client.put("lost", "1").await.unwrap();
+    let saved = watch.next().await.unwrap().position.unwrap();
+    let resume = |position| WatchQuery::new(Interval::all()).resume(position);
+    let mut again = source.client.watch(resume(start)).await.unwrap();
+    assert_eq!(again.next().await.unwrap().events[0].timestamp, lost);
+    let printed = source.expect(&format!("watch lost --after {start} --until {lost} --progress"), 0, "put").await;
+    assert!(printed.ends_with(&format!("{lost}\tresolved\t{}\n", saved.at_most(lost))), "{printed}");
+
+    standby.wait_past(saved.resolved_ts()).await;
+    assert_eq!(standby.client.watch(resume(saved)).await.unwrap_err().reason, Reason::SnapshotTooOld);
+    standby.expect(&format!("watch lost --after {saved}"), 4, "SNAPSHOT_TOO_OLD").await;
+    standby.expect(&format!("watch lost --after {lost}@cut"), 2, "not the position").await;
+
+    // A program with stubs sends the ids that it has saved with the timestamp.
+    let old = source.client.history().await.unwrap();
+    let keys = Some(v1::watch_create::Keys::Key("lost".into()));
+    let mut request = tonic::Request::new(v1::WatchCreate { keys, after_ts: lost.raw(), ..Default::default() });
+    request.metadata_mut().insert("drover-cluster", old.cluster.to_string().parse().unwrap());
+    request.metadata_mut().insert("drover-history", old.id.unwrap().to_string().parse().unwrap());
+    let address = format!("http://{}", standby.cluster.nodes()[0].grpc_address());
+    let mut stub = v1::watch_client::WatchClient::connect(address).await.unwrap();
+    assert!(stub.watch_one(request).await.unwrap_err().metadata().contains_key("drover-successor"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -61,7 +61,8 @@ async fn a_watch_reports_every_change_once_although_its_node_dies() {
     let out = cli.run(&line).await.out;
     let objects: Vec<Value> = out.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let expire = json!({ "type": "expire", "timestamp": expired.to_string(), "key": "z", "value": null });
-    let resolved = json!({ "type": "resolved", "timestamp": expired.to_string() });
+    let position = format!("{expired}@{}", client.history().await.unwrap().id.unwrap());
+    let resolved = json!({ "type": "resolved", "timestamp": expired.to_string(), "position": position });
     assert!(objects.ends_with(&[expire, resolved]), "{objects:?}");
     let early = cli.run("watch a --after 2999-01-01T00:00:00Z --timeout 1m").await;
     assert!(early.code == 4 && early.err.contains("TIMESTAMP_IN_FUTURE"), "{}", early.err);
