@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use drover_types::{Error, Reason, Timestamp};
+use drover_types::{Error, Interval, Reason, Timestamp};
 use drover_wire::proto::v1;
 use tokio::sync::watch;
 
-use crate::Client;
 use crate::request::millis;
+use crate::{Client, Keyspace};
 
 /// Bounds on the timeout of a renewal, so that one hung node cannot use up the lease.
 const MIN_RENEW_TIMEOUT: Duration = Duration::from_secs(1);
@@ -132,6 +132,29 @@ impl Client {
             node.history().set_hold(request).await
         });
         call.await.map(decode)
+    }
+
+    /// Like [`Client::set_hold_in`], for reading `keys` in this client's keyspace. If they lie in a forwarded prefix
+    /// and the snapshot is too old for `default`, it holds the prefix's keyspace, whose history another hold may have
+    /// kept.
+    ///
+    /// # Errors
+    /// As for [`Client::set_hold_in`].
+    pub async fn set_hold_for(
+        &self,
+        keys: &Interval,
+        name: &str,
+        at: Option<Timestamp>,
+        lease: Duration,
+        actor: &str,
+    ) -> Result<Hold, Error> {
+        let error = match self.set_hold_in(&[self.keyspace_name()], name, at, lease, actor).await {
+            Err(error) if error.reason == Reason::SnapshotTooOld && self.keyspace_id() == 0 => error,
+            result => return result,
+        };
+        let has_keys = |one: &Keyspace| !one.prefix.is_empty() && Interval::prefix(one.prefix.clone()).covers(keys);
+        let keyspace = self.cached_keyspaces().into_iter().find(has_keys).ok_or(error)?;
+        self.set_hold_in(&[&keyspace.name], name, at, lease, actor).await
     }
 
     /// Makes a hold last for at least `lease` from now. Returns `None` if it has expired or was released.

@@ -119,7 +119,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let (client, actor) = (global.connect().await?, global.actor());
     warn_of_refused_prefixes(global, &client, &query.interval).await;
     let name = format!("dump/{:016x}", rand::random::<u64>());
-    let hold = match client.set_hold_in(&[client.keyspace_name()], &name, args.at, LEASE, &actor).await {
+    let hold = match client.set_hold_for(&query.interval, &name, args.at, LEASE, &actor).await {
         Ok(hold) => hold,
         Err(error) if error.reason == Reason::TimestampInFuture => return Err(error.into()),
         // Even a snapshot that is too old to hold may still be readable.

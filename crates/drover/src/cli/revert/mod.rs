@@ -268,8 +268,7 @@ impl Job<'_> {
     /// Returns `None` if the user may not take holds.
     async fn take_hold(&self) -> Result<Option<HoldKeeper>> {
         let lease = if self.is_new() { PREVIEW_LEASE } else { self.args.hold };
-        let keyspaces = [self.client.keyspace_name()];
-        match self.client.set_hold_in(&keyspaces, &self.hold(), Some(self.to), lease, &self.global.actor()).await {
+        match self.client.set_hold_for(&self.interval, &self.hold(), Some(self.to), lease, &self.global.actor()).await {
             Ok(_) => Ok(Some(self.client.keep_hold(&self.hold(), lease))),
             Err(error) if error.is_permission_denied() => {
                 notice(NO_HOLD);

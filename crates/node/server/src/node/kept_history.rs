@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use drover_catalog::keyspace::{KeyspaceRecord, Registry};
 use drover_coordinator::Coordinator;
 use drover_coordinator::keyspace::Layout;
 use drover_datadir::disk::DiskState;
 use drover_guards::{self as guards, Guard};
 use drover_mvcc::KeptHistory;
 use drover_raftgroup::{HistorySource, SharedTimestamps};
-use drover_types::{Error, GroupId, NodeId, Reason};
+use drover_types::{Error, GroupId, Interval, NodeId, Reason};
 use futures::FutureExt;
 use parking_lot::Mutex;
 
@@ -92,7 +93,7 @@ impl Source {
         let (_, holds) = coordinator.read_holds(u32::MAX, deadline).await?;
         for hold in holds.iter().filter(|_| guards::on(Guard::HeldKeyspacesKept)) {
             let named = records.iter().filter(|record| hold.keyspaces.contains(&record.keyspace.name));
-            for keys in named.filter_map(|record| record.primary(&registry)) {
+            for keys in named.flat_map(|record| held_keys(record, &registry)) {
                 wanted.extend(wanted.pieces(&keys, hold.at));
             }
         }
@@ -109,6 +110,12 @@ impl Source {
         }
         short.is_some()
     }
+}
+
+/// The route keys that a hold of a keyspace keeps. They include the key that equals its prefix: that one stays in
+/// `default`, but every read of the whole forwarded prefix starts with it.
+fn held_keys(record: &KeyspaceRecord, registry: &Registry) -> impl Iterator<Item = Interval> {
+    record.primary(registry).into_iter().chain(record.keyspace.prefix.clone().map(Interval::point))
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ impl Runner {
         job.tokens |= parent.is_some_and(|parent| parent.tokens);
         // A cluster whose writes are stopped chooses no snapshot, not even for a hold.
         let (id, from) = (job.id.clone(), parent.map(|parent| parent.at).or(options.at).or(is_stopped.then_some(now)));
-        let held = self.cluster.set_hold(job.keyspace.as_deref().as_slice(), &id.hold(), from, MIN_LEASE).await?;
+        let held = self.set_hold(&job, from).await?;
         (job.at, job.parent) = (if parent.is_some() { at } else { held }, parent.map(|parent| parent.id.clone()));
         if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.
@@ -112,6 +112,21 @@ impl Runner {
             job.range_digest = Some(self.bounds_key().await?.digest(&job.range));
         }
         Ok(job)
+    }
+
+    /// Holds the keys of `job` from a snapshot on, and returns that. If they lie in a forwarded prefix and the snapshot
+    /// is too old for `default`, it holds the prefix's keyspace, whose history another hold may have kept.
+    async fn set_hold(&self, job: &BackupJob, from: Option<Timestamp>) -> Result<Timestamp> {
+        let name = job.id.hold();
+        let is_only_default = job.keyspace.is_some() && job.has_default();
+        let error = match self.cluster.set_hold(job.keyspace.as_deref().as_slice(), &name, from, MIN_LEASE).await {
+            Err(Error::Cluster(error)) if error.reason == Reason::SnapshotTooOld && is_only_default => error,
+            result => return result,
+        };
+        let mut forwarded = self.cluster.keyspaces().await?.named.into_iter().filter(|one| one.is_forwarded());
+        let keyspace = forwarded.find(|one| Interval::prefix(one.prefix.clone()).covers(&job.range));
+        let keyspace = keyspace.ok_or(Error::Cluster(error))?;
+        self.cluster.set_hold(&[&keyspace.name], &name, from, MIN_LEASE).await
     }
 
     async fn bounds_key(&self) -> Result<BoundsKey> {

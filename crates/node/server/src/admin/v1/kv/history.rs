@@ -1,7 +1,7 @@
 //! The retained versions of a key.
 
 use axum::response::Response;
-use drover_types::{Change, Versioned};
+use drover_types::{Change, KeyspaceId, Versioned};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -41,8 +41,11 @@ pub async fn get_history(call: Call, query: InQuery<HistoryQuery>) -> Result<Res
     let (key, rows) = (query.key.0, limit(query.limit.unwrap_or(20), 100)?);
     call.coordinator().limits().check_key(&key)?;
     let store = Store::open(call, query.keyspace.as_deref()).await?;
+    // The history of a forwarded key is kept by the holds of the keyspace that has it.
+    let routes = store.call.coordinator().routes().current();
+    let forwarded_to = routes.keyspaces().of_legacy_key(&key).filter(|_| store.keyspace == KeyspaceId::DEFAULT);
+    let keyspace = forwarded_to.map(|found| found.name.as_str()).or(query.keyspace.as_deref()).unwrap_or_default();
     let row = Row { session: &store.call.session, keyspace: store.keyspace, key };
-    let keyspace = query.keyspace.as_deref().unwrap_or_default();
     let floor = store.call.coordinator().oldest_held(keyspace, store.call.deadline(0)).await?;
     let at = query.at.map(|at| at.0);
     let Versions { changes, next, .. } = retry_collected(|| row.versions(floor, at, rows)).await?;
