@@ -6,7 +6,10 @@ use drover_types::Error;
 
 use crate::Ingress;
 use crate::activity::Client;
-use crate::budget::{Charge, Pool};
+use crate::budget::{Charge, Pool, SMALL_BYTES};
+
+/// The memory that each key or other list item of a request takes once it is decoded and routed, besides its bytes.
+pub(crate) const ITEM_BYTES: usize = 256;
 
 /// Charges the messages of one connection. Clones share its part of the budget.
 #[derive(Clone)]
@@ -21,7 +24,11 @@ struct Shared {
 
 /// The charge of an incoming message. All requests in the message share it.
 #[derive(Clone)]
-pub struct Received(pub(crate) Arc<Charge>);
+pub struct Received {
+    message: Arc<Charge>,
+    /// The list items of one request, if they are many.
+    items: Option<Arc<Charge>>,
+}
 
 impl Memory {
     pub(crate) fn new(ingress: Arc<Ingress>, client: Option<Client>) -> Self {
@@ -50,7 +57,23 @@ impl Memory {
     }
 
     fn received(&self, charge: Option<Charge>) -> Result<Received, Error> {
-        charge.map(|charge| Received(Arc::new(charge))).ok_or_else(|| self.requests().refuse())
+        let charge = charge.ok_or_else(|| self.requests().refuse())?;
+        Ok(Received { message: Arc::new(charge), items: None })
+    }
+
+    /// Adds the list items of a request to the charge of its message, unless that covers them already. Many short keys
+    /// take far more memory than their encoding, so a port calls this before it decodes them.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if the items do not fit now.
+    pub fn receive_items(&self, received: Received, items: usize) -> Result<Received, Error> {
+        let bytes = items * ITEM_BYTES;
+        if bytes <= SMALL_BYTES || received.items.is_some() {
+            return Ok(received);
+        }
+        let pool = self.requests();
+        let charge = pool.try_charge_more(&received.message, bytes).ok_or_else(|| pool.refuse())?;
+        Ok(Received { items: Some(Arc::new(charge)), ..received })
     }
 
     /// Charges a response that must not be refused or delayed, such as an acknowledgement or an error.
@@ -125,5 +148,26 @@ impl Memory {
 
     pub(crate) fn responses(&self) -> &Arc<Pool> {
         &self.0.responses
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Authority;
+
+    #[test]
+    fn the_items_of_a_request_are_charged_once_and_keep_other_large_requests_out() {
+        let memory = Memory::new(Ingress::new(Arc::default(), Authority::new(false), 4 << 20), None);
+        let message = memory.receive(1_000).unwrap();
+        let few = memory.receive_items(message.clone(), 10).unwrap();
+        assert_eq!(memory.requests().used_bytes(), 1_000);
+
+        let decoded = memory.receive_items(message, 100_000).unwrap();
+        let running = memory.receive_items(decoded, 100_000).unwrap();
+        assert_eq!(memory.requests().used_bytes(), 1_000 + 100_000 * ITEM_BYTES);
+        assert!(memory.receive_items(few.clone(), 100_000).is_err());
+        drop(running);
+        assert!(memory.receive_items(few, 100_000).is_ok());
     }
 }

@@ -484,7 +484,7 @@ fn cursor_seeds() -> Vec<Vec<u8>> {
 }
 
 fn session_request(bytes: &[u8]) -> bool {
-    let Ok(request) = v1::SessionRequest::decode(bytes) else { return false };
+    let Some(request) = server::session_message(bytes) else { return false };
     request.calls.into_iter().all(|call| match Request::try_from(call) {
         Ok(Request::DeleteRange { interval, .. }) => {
             assert!(match interval.end() {

@@ -12,13 +12,12 @@ use super::senders::{FOUND, Question};
 use crate::auth::{Footprint, Owner};
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, Keys, describe};
+use crate::memory::ITEM_BYTES;
 use crate::trace::{self, Phase};
 use crate::{Answer, Received, Request};
 
 /// The memory that a response takes besides its rows.
 const RESPONSE_BYTES: usize = 256;
-/// The memory that each key of a request takes once it is decoded and routed, besides its bytes.
-const KEY_BYTES: usize = 256;
 
 /// The result of a request.
 pub struct Reply {
@@ -110,7 +109,7 @@ impl Session {
             matches!(request.inner(), Request::DeleteRange { cursor: None, .. }) && self.caller.binding().is_none();
         let Description { name, keyspace, keys, value_bytes, disk, response, id } = describe(&mut request)?;
         trace::request(name, keyspace, keys.first());
-        let received = received.map_or_else(|| self.memory.receive(KEY_BYTES + keys.bytes() + value_bytes), Ok)?;
+        let received = received.map_or_else(|| self.memory.receive(ITEM_BYTES + keys.bytes() + value_bytes), Ok)?;
         // Authorize first. The quota check may read the key, and its result would reveal the size of the value.
         self.caller.authorize(Footprint::Keys(keyspace, keys), deadline).await?;
         // Scope the transaction id or idempotency key to the user before a group sees it. Otherwise one user could
@@ -134,13 +133,13 @@ impl Session {
             }
             (admitted, _) => admitted,
         };
-        let result = match (admitted.and_then(|disk| Ok((disk, self.charge_keys(keys.count(), &received)?))), response)
-        {
+        let charged = admitted.and_then(|disk| Ok((disk, self.memory.receive_items(received, keys.count())?)));
+        let result = match (charged, response) {
             (Err(error), _) => Err(error),
-            (Ok((disk, _keys)), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
-            (Ok((disk, keys)), None) => {
-                let (request, charges) = ((request, commit_by), (received, keys));
-                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), charges).await;
+            (Ok((disk, _received)), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
+            (Ok((disk, received)), None) => {
+                let request = (request, commit_by);
+                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), received).await;
                 answer.map(|answer| Reply { answer, charge: None })
             }
         };
@@ -182,12 +181,6 @@ impl Session {
                 return Ok(Reply { answer, charge });
             }
         }
-    }
-
-    /// Charges a request of many short keys, which takes far more memory than its message.
-    fn charge_keys(&self, keys: usize, message: &Received) -> Result<Option<Charge>, Error> {
-        let (bytes, pool) = (keys * KEY_BYTES, self.memory.requests());
-        (bytes > SMALL_BYTES).then(|| pool.try_charge_more(&message.0, bytes).ok_or_else(|| pool.refuse())).transpose()
     }
 }
 

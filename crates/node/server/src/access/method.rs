@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, LazyLock};
 
 use drover_front::{Connection, Operation, Privilege, Session};
+use drover_kit::socket::protobuf::{Shape, Shapes};
 use drover_types::Error;
 use drover_wire::error_to_status;
 use drover_wire::proto::DESCRIPTORS;
@@ -28,28 +29,48 @@ struct Method {
     is_unary: bool,
     /// The number of the request's field `actor`.
     actor_field: Option<u32>,
+    request: Shape<'static>,
 }
 
+/// The descriptors of every service on the port.
+const SERVICES: [&[u8]; 4] = [
+    DESCRIPTORS,
+    tonic_health::pb::FILE_DESCRIPTOR_SET,
+    tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
+    tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
+];
+
 static METHODS: LazyLock<HashMap<&'static str, Method>> = LazyLock::new(|| {
-    let listed = RULES.iter().map(|&(path, rule)| (path, Method { path, rule, is_unary: false, actor_field: None }));
-    let mut methods: HashMap<_, _> = listed.collect();
-    let mut files = FileDescriptorSet::decode(DESCRIPTORS).expect("the build encodes the descriptors").file;
-    files.retain(|file| file.package() == "drover.v1");
-    let actors = files.iter().flat_map(|file| &file.message_type).filter_map(|message| {
+    let decode = |encoded: &[u8]| FileDescriptorSet::decode(encoded).expect("the build encodes the descriptors").file;
+    let files: Vec<_> = SERVICES.into_iter().flat_map(decode).collect();
+    let own_files = files.iter().filter(|file| file.package() == "drover.v1");
+    let actors = own_files.flat_map(|file| &file.message_type).filter_map(|message| {
         let field = message.field.iter().find(|field| field.name() == "actor")?;
         Some((format!(".drover.v1.{}", message.name()), field.number().unsigned_abs()))
     });
     let actors: HashMap<_, _> = actors.collect();
-    for service in files.iter().flat_map(|file| &file.service) {
-        for described in &service.method {
-            if let Some(method) = methods.get_mut(&*format!("/drover.v1.{}/{}", service.name(), described.name())) {
-                method.is_unary = !described.server_streaming();
-                method.actor_field = actors.get(described.input_type()).copied();
+    let mut descriptors = HashMap::new();
+    for file in &files {
+        for service in &file.service {
+            for method in &service.method {
+                descriptors.insert(format!("/{}.{}/{}", file.package(), service.name(), method.name()), method);
             }
         }
     }
-    methods
+    let method = |&(path, rule): &(&'static str, Rule)| {
+        let described = descriptors.get(path).expect("every rule names a method");
+        let is_unary = !described.server_streaming();
+        let actor_field = actors.get(described.input_type()).copied();
+        (path, Method { path, rule, is_unary, actor_field, request: shape_of(described.input_type()) })
+    };
+    RULES.iter().map(method).collect()
 });
+
+/// Where the lists are in the message type with this full name.
+pub fn shape_of(name: &str) -> Shape<'static> {
+    static SHAPES: LazyLock<Shapes> = LazyLock::new(|| Shapes::new(&SERVICES));
+    SHAPES.get(name).expect("the name is that of a generated message")
+}
 
 impl Method {
     fn operation(&self) -> Operation {
@@ -127,6 +148,11 @@ pub async fn admit(connection: &Connection, head: &Parts) -> Result<Admitted, St
 }
 
 impl Admitted {
+    /// Where the lists are in the method's requests.
+    pub fn request_shape(&self) -> Shape<'static> {
+        self.method.request
+    }
+
     /// `None` if the request has no actor, or keeps it: a node forwards the name that it authenticated.
     pub fn actor_stamp(&self) -> Option<ActorStamp> {
         let (field, caller) = (self.method.actor_field?, self.session.as_ref()?.caller());

@@ -16,7 +16,7 @@ mod rules;
 use drover_front::Credentials;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HeaderValue};
-pub use method::{ActorStamp, Admitted, admit, check_open, client_services, command_name, operation_of};
+pub use method::{ActorStamp, Admitted, admit, check_open, client_services, command_name, operation_of, shape_of};
 
 use crate::tls::ConnectionInfo;
 

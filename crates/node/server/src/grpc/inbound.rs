@@ -5,9 +5,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use drover_front::Received;
 use drover_kit::socket::grpc::HEADER_BYTES;
-use drover_kit::socket::{Flow, Inbound, ReadError};
+use drover_kit::socket::protobuf::Shape;
+use drover_kit::socket::{Inbound, ReadError};
 use drover_wire::error_to_status;
-use drover_wire::proto::v1::SessionRequest;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use http_body_util::StreamBody;
@@ -18,6 +18,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::connection::Connection;
+use super::lists::ListLimit;
+use super::session_calls::SessionCalls;
 use crate::access::{ActorStamp, Admitted};
 use crate::services::{Call, multiplex, unread};
 
@@ -39,15 +41,17 @@ pub(super) struct Messages {
     body: Inbound,
     limit: usize,
     actor: Option<ActorStamp>,
-    flow: Arc<Flow>,
+    shape: Shape<'static>,
+    lists: ListLimit,
     turn: Weak<Turn>,
 }
 
 impl Messages {
     pub(super) fn new(connection: &Connection, body: Inbound, admitted: &Admitted, turn: &Arc<Turn>) -> Self {
         let limit = if admitted.session.is_none() { PROBE_BYTES } else { connection.server.message_bytes };
-        let (flow, turn) = (Arc::clone(&connection.flow), Arc::downgrade(turn));
-        Self { body, limit, actor: admitted.actor_stamp(), flow, turn }
+        let lists = ListLimit { flow: Arc::clone(&connection.flow), max_items: connection.server.max_items };
+        let turn = Arc::downgrade(turn);
+        Self { body, limit, actor: admitted.actor_stamp(), shape: admitted.request_shape(), lists, turn }
     }
 
     /// The body for a generated service. `call` keeps the charge of the request.
@@ -70,13 +74,14 @@ impl Messages {
         Ok((request, charge))
     }
 
-    /// The decoded messages of a session.
+    /// The calls in each message of a session.
     pub(super) fn into_session(self) -> multiplex::Requests {
-        stream::try_unfold(self, |mut messages| async move {
-            let Some((message, charge)) = messages.next().await? else { return Ok(None) };
-            let request = SessionRequest::decode(message.slice(HEADER_BYTES..)).map_err(unread::malformed)?;
+        let splitter = SessionCalls::new(self.lists.clone());
+        stream::try_unfold((self, splitter), |(mut messages, splitter)| async move {
+            let Some((message, charge)) = messages.read().await? else { return Ok(None) };
+            let calls = splitter.split(message.slice(HEADER_BYTES..), charge)?;
             messages.body.allow_waiting();
-            Ok(Some(((request, Some(charge)), messages)))
+            Ok(Some((calls, (messages, splitter))))
         })
         .boxed()
     }
@@ -91,13 +96,20 @@ impl Messages {
         .boxed()
     }
 
-    /// Reads the next message, including its header.
+    /// Like [`Messages::read`], for a message that is decoded as a whole. The charge covers its decoded form.
     async fn next(&mut self) -> Result<Option<(Bytes, Received)>, Status> {
+        let Some((message, charge)) = self.read().await? else { return Ok(None) };
+        let charge = self.lists.admit(self.shape, &message[HEADER_BYTES..], charge);
+        Ok(Some((message, charge.map_err(|error| error_to_status(&error))?)))
+    }
+
+    /// Reads the next message, including its header.
+    async fn read(&mut self) -> Result<Option<(Bytes, Received)>, Status> {
         let Some((mut message, charge)) = self.body.next_grpc(self.limit).await.map_err(refusal)? else {
             return Ok(None);
         };
         if let Some(turn) = std::mem::take(&mut self.turn).upgrade() {
-            let permit = self.flow.streams().turn().await.map_err(ReadError::Overloaded).map_err(refusal)?;
+            let permit = self.lists.flow.streams().turn().await.map_err(ReadError::Overloaded).map_err(refusal)?;
             turn.get_or_init(|| permit);
         }
         if let Some(actor) = &self.actor {

@@ -10,13 +10,16 @@
 //!
 //! - A call is authenticated, and its method's rule applied, before any of its body is read.
 //! - A client's request is charged from the moment its length is known, and its response until the socket has taken it.
+//! - No request of a client is decoded before `lists` has counted and charged its list items.
 
 mod call;
 mod connection;
 mod direct;
 mod inbound;
+mod lists;
 mod outbound;
 mod peer;
+pub(crate) mod session_calls;
 
 use std::sync::Arc;
 
@@ -45,6 +48,7 @@ pub struct GrpcServer {
     port: Port,
     http: HttpSettings,
     message_bytes: usize,
+    max_items: usize,
 }
 
 impl GrpcServer {
@@ -71,6 +75,7 @@ impl GrpcServer {
             port: ingress.port("grpc", limits.clients, limits.reserved),
             http,
             message_bytes: config.message_bytes(),
+            max_items: lists::max_items(&config.request_limits()),
         })
     }
 

@@ -156,7 +156,10 @@ impl Kv for KvService {
 
     async fn session(&self, request: Request<Streaming<v1::SessionRequest>>) -> Reply<Self::SessionStream> {
         let session = call::session_of(&request)?;
-        let requests = request.into_inner().map_ok(|request| (request, None)).boxed();
+        let calls = |request: v1::SessionRequest| -> multiplex::Calls {
+            Box::new(request.calls.into_iter().map(|call| Ok(multiplex::ReceivedCall::Decoded(call, None))))
+        };
+        let requests = request.into_inner().map_ok(calls).boxed();
         Ok(Response::new(
             multiplex::serve(Arc::clone(&self.0), session, requests).map_ok(|(response, _)| response).boxed(),
         ))

@@ -36,8 +36,18 @@ const EXTRA_CALLS: usize = 1024;
 /// The memory of a queued response besides its encoded bytes.
 const QUEUED_BYTES: usize = 256;
 
-/// A session's incoming messages, each with its memory.
-pub type Requests = BoxStream<'static, Result<(v1::SessionRequest, Option<Received>), Status>>;
+/// One call of an incoming message.
+pub enum ReceivedCall {
+    /// The call, with its memory.
+    Decoded(v1::SessionCall, Option<Received>),
+    /// The port did not decode the call, and it must get this error.
+    Refused { id: u64, error: Error },
+}
+
+/// The calls of one message. An error ends the session.
+pub type Calls = Box<dyn Iterator<Item = Result<ReceivedCall, Status>> + Send>;
+/// A session's incoming messages.
+pub type Requests = BoxStream<'static, Result<Calls, Status>>;
 /// A session's outgoing messages, each with the charges to keep until it is sent.
 pub type Responses = BoxStream<'static, Result<(v1::SessionResponse, Vec<Charge>), Status>>;
 
@@ -56,17 +66,16 @@ pub fn serve(front: Arc<Front>, session: Session, mut incoming: Requests) -> Res
                 error = &mut revoked => Some(Err(error_to_status(&error))),
                 () = &mut drained => return,
             };
-            match message {
-                Some(Ok((request, memory))) => {
-                    let run = |call, waited| execute(Arc::clone(&front), session.clone(), call, waited, memory.clone());
-                    outbox.accept(request.calls, run).await;
-                }
+            let run = |call, waited| execute(Arc::clone(&front), session.clone(), call, waited);
+            let accepted = match message {
+                Some(Ok(calls)) => outbox.accept(calls, run).await,
+                Some(Err(status)) => Err(status),
                 // The client closed its side. Calls in flight still run to completion.
                 None => return,
-                Some(Err(status)) => {
-                    let _ = status_sender.send(unread::refusal(&status).unwrap_or(status));
-                    return;
-                }
+            };
+            if let Err(status) = accepted {
+                let _ = status_sender.send(unread::refusal(&status).unwrap_or(status));
+                return;
             }
         }
     });
@@ -95,13 +104,14 @@ impl Outbox {
     }
 
     /// Spawns a task that executes `run` for each call. Waits while too many calls are unanswered. `run` receives the
-    /// time spent waiting, which counts against the call's timeout.
-    async fn accept<F>(&self, calls: Vec<v1::SessionCall>, run: impl Fn(v1::SessionCall, Duration) -> F)
+    /// time spent waiting, which counts against the call's timeout. Stops at a call that cannot be read.
+    async fn accept<F>(&self, calls: Calls, run: impl Fn(ReceivedCall, Duration) -> F) -> Result<(), Status>
     where
         F: Future<Output = (v1::SessionAnswer, Option<Charge>)> + Send + 'static,
     {
         let since = Instant::now();
         for call in calls {
+            let call = call?;
             let permit = Arc::clone(&self.unanswered).acquire_owned().await.expect("the semaphore is never closed");
             let (running, answers) = (Box::pin(run(call, since.elapsed())), self.answers.clone());
             tokio::spawn(running.map(move |(answer, charge)| {
@@ -109,6 +119,7 @@ impl Outbox {
                 let _ = answers.send(Queued { answer, charge, _unanswered: permit });
             }));
         }
+        Ok(())
     }
 }
 
@@ -156,15 +167,16 @@ impl Stream for Messages {
 async fn execute(
     front: Arc<Front>,
     session: Session,
-    call: v1::SessionCall,
+    call: ReceivedCall,
     waited: Duration,
-    memory: Option<Received>,
 ) -> (v1::SessionAnswer, Option<Charge>) {
+    let (call, memory) = match call {
+        ReceivedCall::Decoded(call, memory) => (call, memory),
+        ReceivedCall::Refused { id, error } => return (refusal(id, &error), None),
+    };
     let id = call.id;
     let Some(inner) = &call.call else {
-        let error = Error::from(drover_wire::WireError::Missing("call"));
-        let answer = Some(session_answer::Answer::Error(error_to_status_bytes(&error)));
-        return (v1::SessionAnswer { id, leader_hint: 0, answer }, None);
+        return (refusal(id, &drover_wire::WireError::Missing("call").into()), None);
     };
     let (key, pack) = (key_of(inner), packer(inner));
     let may_run_after_pause =
@@ -191,6 +203,11 @@ async fn execute(
     let charge = charge.or_else(|| Some(session.memory().charge_response(QUEUED_BYTES + answer.encoded_len())));
     let leader_hint = key.and_then(|key| front.leader_hint_in(keyspace, &key)).map_or(0, |node| node.0);
     (v1::SessionAnswer { id, leader_hint, answer: Some(answer) }, charge)
+}
+
+/// The response to a call that did not reach a session.
+fn refusal(id: u64, error: &Error) -> v1::SessionAnswer {
+    v1::SessionAnswer { id, leader_hint: 0, answer: Some(session_answer::Answer::Error(error_to_status_bytes(error))) }
 }
 
 /// The key by which clients route a call, if there is one. They take the hint as the leader of that key's group.
@@ -295,12 +312,13 @@ mod tests {
     async fn calls_wait_until_the_client_reads_and_the_wait_counts_against_their_timeout() {
         let (outbox, mut messages) = Outbox::new(1);
         let run = |_, waited: Duration| std::future::ready((answer(waited.as_millis() as u64, Bytes::new()), None));
-        let mut accepting = Box::pin(outbox.accept(vec![v1::SessionCall::default(); 2], run));
+        let calls = (0..2).map(|_| Ok(ReceivedCall::Decoded(v1::SessionCall::default(), None)));
+        let mut accepting = Box::pin(outbox.accept(Box::new(calls), run));
         assert!(futures::poll!(&mut accepting).is_pending());
         tokio::time::sleep(Duration::from_millis(20)).await;
         assert!(futures::poll!(&mut accepting).is_pending());
         messages.next().await.unwrap();
-        accepting.await;
+        accepting.await.unwrap();
         assert!(messages.next().await.unwrap().0.answers[0].id >= 20);
     }
 

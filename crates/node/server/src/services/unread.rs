@@ -37,8 +37,12 @@ pub(crate) fn oversized(cause: impl Display) -> Status {
 }
 
 pub(crate) fn malformed(cause: impl Display) -> Status {
+    error_to_status(&malformed_error(cause))
+}
+
+pub(crate) fn malformed_error(cause: impl Display) -> Error {
     let what = "the message is not a valid request for this method and was not executed";
-    error_to_status(&Error::definite(Reason::InvalidArgument, format!("{what}: {cause}; nothing was changed")))
+    Error::definite(Reason::InvalidArgument, format!("{what}: {cause}; nothing was changed"))
 }
 
 /// Replaces a tonic decoding error in an HTTP response with its [`refusal`].

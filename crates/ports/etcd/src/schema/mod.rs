@@ -1,37 +1,40 @@
 //! The fields of etcd's messages, for code that handles all of them alike: the gateway, and the limits in `measure`.
 
 mod measure;
-mod wire;
 
 use std::fmt::Display;
 use std::sync::LazyLock;
 
 use drover_etcdtypes::DESCRIPTORS;
-pub(crate) use measure::{MAX_DEPTH, MAX_ELEMENTS};
+pub(crate) use drover_kit::socket::protobuf::{Encoded, MAX_DEPTH, next_field};
+use drover_kit::socket::protobuf::{Shape, Shapes};
+pub(crate) use measure::MAX_ELEMENTS;
 use prost::Message;
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tonic::Code;
-pub(crate) use wire::{Encoded, next_field};
 
 use crate::{Error, Result};
 
+static SHAPES: LazyLock<Shapes> = LazyLock::new(|| Shapes::new(&[DESCRIPTORS]));
 static SCHEMAS: LazyLock<Vec<Schema>> = LazyLock::new(|| {
     let files = FileDescriptorSet::decode(DESCRIPTORS).expect("the build encodes the descriptors").file;
     let messages: Vec<_> = files.iter().flat_map(|file| &file.message_type).collect();
     let nested = messages.iter().flat_map(|message| &message.enum_type);
     let enums: Vec<_> = files.iter().flat_map(|file| &file.enum_type).chain(nested).collect();
-    let schema = |message: &&DescriptorProto| Schema {
+    let schema = |package: &str, message: &DescriptorProto| Schema {
         name: message.name().to_owned(),
         fields: message.field.iter().map(|field| Field::new(field, &messages, &enums)).collect(),
+        shape: SHAPES.get(&format!(".{package}.{}", message.name())).expect("both come from the same descriptors"),
     };
-    messages.iter().map(schema).collect()
+    files.iter().flat_map(|file| file.message_type.iter().map(|message| schema(file.package(), message))).collect()
 });
 
 /// A type of message.
 pub(crate) struct Schema {
     name: String,
     pub fields: Vec<Field>,
+    shape: Shape<'static>,
 }
 
 pub(crate) struct Field {

@@ -51,6 +51,11 @@ impl Flow {
         })
     }
 
+    /// The connection's access to the memory budget.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
+    }
+
     /// The limits on the connection's concurrent requests.
     pub fn streams(&self) -> &Streams {
         &self.streams

@@ -4,7 +4,8 @@
 //!
 //! A protocol starts from a [`Bound`] port. It gets its sockets from a [`Listener`], and its TLS from an [`Acceptor`].
 //! One that runs over HTTP then calls [`serve_http`]. The connection's [`Flow`] *charges* its bodies, [`Inbound`] and
-//! [`Outbound`]: it counts them against the node's memory budget. [`grpc`] has that protocol's framing and headers.
+//! [`Outbound`]: it counts them against the node's memory budget. [`grpc`] has that protocol's framing and headers,
+//! and [`protobuf`] measures a request before it is decoded.
 //!
 //! # Invariants
 //!
@@ -26,6 +27,7 @@ mod http;
 mod inbound;
 mod listener;
 mod outbound;
+pub mod protobuf;
 mod read_ahead;
 mod streams;
 mod tcp;

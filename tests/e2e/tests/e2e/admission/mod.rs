@@ -2,6 +2,7 @@
 
 mod connections;
 mod horizon;
+mod lists;
 mod memory;
 mod stock_clients;
 mod streams;

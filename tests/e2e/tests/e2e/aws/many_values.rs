@@ -127,3 +127,29 @@ async fn the_largest_requests_are_accepted_in_bounded_memory() {
     let peak = aws.cluster.node(NodeId(1)).peak_resident_bytes().unwrap();
     assert!(peak < 768 << 20, "{} MiB", peak >> 20);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn millions_of_empty_values_are_refused_in_bounded_memory() {
+    let (aws, client) = &start().await;
+    let node = aws.cluster.node(NodeId(1));
+    let before = node.peak_resident_bytes().unwrap();
+    let many = |element: &str| format!("{element},").repeat(15_000_000 / (element.len() + 1)) + element;
+    let keys = format!(r#"{{"RequestItems":{{"Item":{{"Keys":[{}]}}}}}}"#, many(r#"{"":0}"#));
+    let names = format!(r#"{{"TableName":"Item","AttributesToGet":[{}]}}"#, many(r#""""#));
+    let put = format!(r#"{{"TableName":"Item","Item":{}}}"#, item(0, &list(r#"{"L":[]}"#, 1_600_000)));
+    let messages = format!(r#"{{"QueueUrl":"q","Entries":[{}]}}"#, many("{}"));
+    for (service, operation, body, part) in [
+        (Service::DynamoDb, "BatchGetItem", keys, "send fewer values"),
+        (Service::DynamoDb, "Scan", names, "send fewer values"),
+        (Service::DynamoDb, "PutItem", put, "Item size has exceeded"),
+        (Service::Sqs, "SendMessageBatch", messages, "send fewer values"),
+    ] {
+        let error = client.call(service, operation, body.into()).await.unwrap_err().to_string();
+        assert!(error.contains(part), "{operation}: {error}");
+    }
+    // The keys alone would parse into more than a gigabyte.
+    let grown_mib = (node.peak_resident_bytes().unwrap() - before) >> 20;
+    eprintln!("the node grew by {grown_mib} MiB");
+    assert!(grown_mib < 200);
+}
