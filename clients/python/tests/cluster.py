@@ -43,7 +43,7 @@ class Cluster:
         try:
             for node in range(len(self.endpoints)):
                 self.start(node, "--found")
-            wait_for(lambda: all(map(self._has_version_0_8, self.endpoints)))
+            wait_for(lambda: all(map(self._has_version_0_9, self.endpoints)))
         except BaseException:
             self.__exit__()
             raise
@@ -90,10 +90,10 @@ class Cluster:
         assert process.returncode == status
         return output.strip()
 
-    def _has_version_0_8(self, endpoint):
+    def _has_version_0_9(self, endpoint):
         try:
             with drover.connect(endpoint, timeout=TIMEOUT, certs_dir=self.certs) as db:
-                db.transaction(lambda txn: [txn.increment(key) for key in "az"])
+                db.transaction(lambda txn: [txn.increment(key, ttl=3600) for key in "az"])
                 db.transaction(lambda txn: [txn.delete(key) for key in "az"])
         except drover.DefiniteError:
             return False

@@ -116,6 +116,50 @@ def test_an_increment_keeps_the_expiry(db):
     assert stored.expire_at == until.expire_at == expire_at < ttl.expire_at
 
 
+def test_only_the_increment_that_creates_a_key_gives_it_a_ttl(db):
+    db.put("stored", "1")
+    db.put("deleted", "1")
+    with db.begin() as txn:
+        txn.delete("deleted")
+        txn.put("put", "1")
+        txn.increment("incremented")
+        for key in ("deleted", "incremented", "new", "put", "stored"):
+            txn.increment(key, ttl=3600)
+            txn.increment(key, ttl=7200)
+        assert txn.get("new") == b"2"
+    lifetimes = {
+        row.key: (row.value, row.expire_at and (row.expire_at >> 16) - (row.commit_ts >> 16)) for row in db.scan()
+    }
+    new = (b"2", 3_600_000)
+    old = (b"3", None)
+    assert lifetimes == {b"deleted": new, b"incremented": old, b"new": new, b"put": old, b"stored": old}
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_scan_for_one_row_reads_one_row_however_many_writes_are_buffered(proxied, proxy, reverse):
+    proxied.transaction(lambda txn: [txn.put(key, "") for key in "az"])
+    with proxied.begin() as txn:
+        for number in range(1000):
+            txn.delete(f"deleted/{number}")
+            txn.put(f"put/{number}", "")
+        assert [row.key for row in txn.scan(limit=1, reverse=reverse)] == [b"z" if reverse else b"a"]
+    assert [ScanRequest.FromString(sent).limit_rows for sent in proxy.requests["Scan"]] == [1]
+
+
+def test_a_run_that_uses_none_of_its_reserved_keys_releases_them_before_its_commit(proxied, proxy, monkeypatch):
+    monkeypatch.setattr("drover._reservation._TIMEOUT", TIMEOUT)
+    sent_before_commit = []
+
+    def note(*call):
+        sent_before_commit.append(ReserveRequest.FromString(proxy.requests["Reserve"][-1]).reservation.lease_ms)
+        return deliver(*call)
+
+    proxy.faults["Commit"] = [refuse("TXN_CONFLICT")] * 3 + [note]
+    keys = iter("aaaz")
+    proxied.transaction(lambda txn: txn.put(next(keys), ""))
+    assert sent_before_commit == [0]
+
+
 def test_the_client_refuses_the_same_increments_as_the_node(db):
     refused = pytest.raises(DefiniteError, match=r"^FAILED_PRECONDITION")
     for value in ["", "-", " 1", "1\n", "1_000", "1.0", "\u0661", str(2**63 - 1), str(-(2**63) - 1)]:

@@ -72,9 +72,13 @@ pub(crate) fn encode_mutation(mutation: &Mutation) -> v1::Mutation {
             v1::mutation::Update::PutUntil(v1::PutUntilUpdate { value, expire_at: expire_at.raw() })
         }
         TxnUpdate::Delete => v1::mutation::Update::Delete(v1::DeleteUpdate {}),
-        update @ TxnUpdate::Atomic(_) => v1::mutation::Update::Increment(
-            update.increments_by().expect("a `Transaction` buffers no other atomic operation"),
-        ),
+        update @ TxnUpdate::Atomic(_) => {
+            let by = update.increments_by().expect("a `Transaction` buffers no other atomic operation");
+            match update.ttl_ms() {
+                None => v1::mutation::Update::Increment(by),
+                Some(ttl_ms) => v1::mutation::Update::IncrementTtl(v1::IncrementTtlUpdate { by, ttl_ms }),
+            }
+        }
     };
     v1::Mutation { key: mutation.key.clone(), update: Some(update) }
 }
@@ -176,7 +180,8 @@ pub(crate) fn payload_bytes(call: &Call) -> usize {
                 let value = match &mutation.update {
                     Some(v1::mutation::Update::Put(put)) => put.value.len(),
                     Some(v1::mutation::Update::PutUntil(put)) => put.value.len(),
-                    Some(v1::mutation::Update::Delete(_) | v1::mutation::Update::Increment(_)) | None => 0,
+                    Some(v1::mutation::Update::Increment(_) | v1::mutation::Update::IncrementTtl(_)) => 0,
+                    Some(v1::mutation::Update::Delete(_)) | None => 0,
                 };
                 mutation.key.len() + value
             };

@@ -16,38 +16,43 @@ class Buffer:
 
     def __init__(self) -> None:
         self.mutations: dict[bytes, kv.Mutation] = {}
-        # The sorted keys that are written, and those that are deleted. The first scan builds them.
-        self._index: tuple[list[bytes], list[bytes]] | None = None
+        # The sorted keys that are written and not deleted. The first scan builds it.
+        self._index: list[bytes] | None = None
 
     def add(self, mutation: kv.Mutation) -> None:
         """Replaces the key's earlier mutation, or folds an increment into it. An error changes nothing."""
         key = mutation.key
         earlier = self.mutations.get(key)
-        if earlier and mutation.HasField("increment"):
-            mutation = _fold(earlier, mutation.increment)
+        if earlier and is_increment(mutation):
+            mutation = _fold(earlier, mutation)
         self.mutations[key] = mutation
-        if self._index:
-            if earlier:
-                keys = self._index[earlier.HasField("delete")]
-                del keys[bisect_left(keys, key)]
-            insort(self._index[mutation.HasField("delete")], key)
+        if self._index is not None:
+            if earlier and not earlier.HasField("delete"):
+                del self._index[bisect_left(self._index, key)]
+            if not mutation.HasField("delete"):
+                insort(self._index, key)
 
     def written(self, span: Span, limit: int | None, *, reverse: bool) -> dict[bytes, kv.Mutation]:
         """The puts and increments in `span`, up to `limit` in the order of the scan."""
-        keys = self._sorted()[0]
+        if self._index is None:
+            self._index = sorted(key for key in self.mutations if not self.is_deleted(key))
+        keys = self._index
         positions = _positions(keys, span)[:: -1 if reverse else 1][:limit]
         return {keys[at]: self.mutations[keys[at]] for at in positions}
 
-    def deleted(self, span: Span) -> set[bytes]:
-        keys = self._sorted()[1]
-        return {keys[at] for at in _positions(keys, span)}
+    def is_deleted(self, key: bytes) -> bool:
+        return key in self.mutations and self.mutations[key].HasField("delete")
 
-    def _sorted(self) -> tuple[list[bytes], list[bytes]]:
-        if not self._index:
-            self._index = ([], [])
-            for key in sorted(self.mutations):
-                self._index[self.mutations[key].HasField("delete")].append(key)
-        return self._index
+
+def increment(key: bytes, by: int, ttl_ms: int) -> kv.Mutation:
+    """An increment. Without a TTL, it has the form that a node of release 0.8 knows too."""
+    if ttl_ms:
+        return kv.Mutation(key=key, increment_ttl=kv.IncrementTtlUpdate(by=by, ttl_ms=ttl_ms))
+    return kv.Mutation(key=key, increment=by)
+
+
+def is_increment(mutation: kv.Mutation) -> bool:
+    return mutation.WhichOneof("update") in ("increment", "increment_ttl")
 
 
 def overlay(mutation: kv.Mutation, stored: Entry | None) -> Entry | None:
@@ -58,9 +63,9 @@ def overlay(mutation: kv.Mutation, stored: Entry | None) -> Entry | None:
             return Entry(key, mutation.put.value, 0)
         case "put_until":
             return Entry(key, mutation.put_until.value, 0, mutation.put_until.expire_at)
-        case "increment":
+        case "increment" | "increment_ttl":
             value, expire_at = (stored.value, stored.expire_at) if stored else (b"0", None)
-            return Entry(key, _incremented(key, value, mutation.increment), 0, expire_at)
+            return Entry(key, _incremented(key, value, _amount(mutation)), 0, expire_at)
     return None
 
 
@@ -68,12 +73,18 @@ def _positions(keys: list[bytes], span: Span) -> range:
     return range(bisect_left(keys, span.start), len(keys) if span.end is None else bisect_left(keys, span.end))
 
 
-def _fold(earlier: kv.Mutation, by: int) -> kv.Mutation:
+def _amount(mutation: kv.Mutation) -> int:
+    return mutation.increment_ttl.by if mutation.HasField("increment_ttl") else mutation.increment
+
+
+def _fold(earlier: kv.Mutation, later: kv.Mutation) -> kv.Mutation:
+    """Adds the increment `later`. Its TTL counts only after a delete, because any other write has created the key."""
     key = earlier.key
-    if earlier.HasField("increment"):
-        return kv.Mutation(key=key, increment=_sum(key, earlier.increment, by))
+    by = _amount(later)
+    if is_increment(earlier):
+        return increment(key, _sum(key, _amount(earlier), by), earlier.increment_ttl.ttl_ms)
     if earlier.HasField("delete"):
-        return kv.Mutation(key=key, put=kv.PutUpdate(value=b"%d" % by))
+        return kv.Mutation(key=key, put=kv.PutUpdate(value=b"%d" % by, ttl_ms=later.increment_ttl.ttl_ms))
     folded = kv.Mutation()
     folded.CopyFrom(earlier)
     put = folded.put if folded.HasField("put") else folded.put_until

@@ -26,7 +26,8 @@ class Reservation:
 
     def __init__(self, session: Session, txn_id: bytes, spans: list[Span], lease: float) -> None:
         self._session, self._txn_id, self._lease = session, txn_id, lease
-        self._ranges = [span.encode() for span in _cover(spans)]
+        self._spans = _cover(spans)
+        self._ranges = [span.encode() for span in self._spans]
         self._ended = session.pool.runtime.flag()
         self._renewals_ended: Flag | None = None
 
@@ -40,8 +41,17 @@ class Reservation:
             raise
 
     async def __aexit__(self, *_: object) -> None:
-        self._ended.set()
-        await self._session.pool.runtime.shield(self._release())
+        await self.release()
+
+    def overlaps(self, spans: list[Span]) -> bool:
+        """Whether any key of `spans` is reserved."""
+        return any(reserved.overlaps(span) for span in spans for reserved in self._spans)
+
+    async def release(self) -> None:
+        """Ends the reservation, unless that has been done."""
+        if not self._ended.is_set():
+            self._ended.set()
+            await self._session.pool.runtime.shield(self._release())
 
     async def _renew(self) -> None:
         sent_at = time.monotonic()

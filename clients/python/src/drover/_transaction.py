@@ -7,7 +7,7 @@ from contextlib import contextmanager, nullcontext
 from itertools import takewhile
 from typing import TypeVar
 
-from ._buffer import Buffer, overlay
+from ._buffer import Buffer, increment, is_increment, overlay
 from ._errors import ConflictError, DefiniteError, SnapshotTooOldError
 from ._reservation import Reservation
 from ._scan import Scan
@@ -91,8 +91,8 @@ class Transaction:
         check_limit(limit)
         if limit == 0:
             return []
-        written = self._buffer.written(span, limit, reverse=reverse)
         stored = await self._stored(span, limit, reverse=reverse, keys_only=False)
+        written = self._buffer.written(span, limit, reverse=reverse)
         keys = sorted(stored | written, reverse=reverse)[:limit]
         if not snapshot:
             self._read_spans.append(span.up_to(keys[-1], reverse=reverse) if len(keys) == limit else span)
@@ -113,18 +113,21 @@ class Transaction:
         """Buffers a delete."""
         self._write(kv.Mutation(key=to_bytes(key), delete=kv.DeleteUpdate()))
 
-    def increment(self, key: Data, by: int = 1) -> None:
-        """Buffers an addition to a counter, as in `Client.increment`. It reads nothing, so it causes no conflict."""
+    def increment(self, key: Data, by: int = 1, *, ttl: Duration | None = None) -> None:
+        """Buffers an addition to a counter, as in `Client.increment`. It reads nothing, so it causes no conflict.
+
+        `ttl` applies only if this call creates the key, and counts from the commit.
+        """
         check_increment(by)
-        self._write(kv.Mutation(key=to_bytes(key), increment=by))
+        self._write(increment(to_bytes(key), by, to_ttl_ms(ttl)))
 
     async def delete_range(
         self, prefix: Data | None = None, *, start: Data | None = None, end: Data | None = None
     ) -> int:
         """Reads the keys of a range, buffers a delete of each, and returns their number."""
         span = Span.explicit(prefix, start, end)
-        written = self._buffer.written(span, None, reverse=False)
-        keys = await self._stored(span, None, reverse=False, keys_only=True) | written
+        stored = await self._stored(span, None, reverse=False, keys_only=True)
+        keys = stored | self._buffer.written(span, None, reverse=False)
         self._read_spans.append(span)
         delete = kv.DeleteUpdate()
         for key in keys:
@@ -158,28 +161,38 @@ class Transaction:
         return self._start_ts
 
     async def _stored(self, span: Span, limit: int | None, *, reverse: bool, keys_only: bool) -> dict[bytes, Entry]:
-        """The snapshot's rows that this transaction has not deleted: all, or at least the first `limit`.
+        """The snapshot's rows that this transaction has not deleted: all, or those among a scan's first `limit` rows.
 
         It omits some that were deleted and then written again. The buffer has their values.
         """
         rest = self._undeleted.get((span, reverse), span)
-        deleted = self._buffer.deleted(rest)
-        with self._request():
-            wanted = None if limit is None else limit + len(deleted)
-            scan = Scan(self._session, rest, await self._snapshot(), wanted, reverse=reverse, keys_only=keys_only)
-            rows = {entry.key: entry async for entry in scan}
+        # A repeated scan begins with a deleted row, and the caller has probably deleted the last scan's rows too.
+        wanted = limit if limit is None or rest == span else 2 * limit + 1
+        rows: dict[bytes, Entry] = {}
+        while True:
+            with self._request():
+                scan = Scan(self._session, rest, await self._snapshot(), wanted, reverse=reverse, keys_only=keys_only)
+                page = {entry.key: entry async for entry in scan}
+            rows |= page
+            kept = {key: entry for key, entry in rows.items() if not self._buffer.is_deleted(key)}
+            if limit is None or wanted is None or len(page) < wanted:
+                break
+            last = next(reversed(page))
+            if len(kept | self._buffer.written(span.up_to(last, reverse=reverse), limit, reverse=reverse)) >= limit:
+                break
+            # Buffered deletes have hidden some rows, and may hide many more. The next page begins with `last` again.
+            rest = span.up_to(last, reverse=not reverse)
+            wanted *= 2
         # Otherwise a loop that deletes the first page would read all earlier pages again each time.
-        if leading := list(takewhile(deleted.__contains__, rows)):
+        if leading := list(takewhile(self._buffer.is_deleted, rows)):
             self._undeleted[span, reverse] = span.up_to(leading[-1], reverse=not reverse)
-        for key in deleted:
-            rows.pop(key, None)
-        return rows
+        return kept
 
     async def _entries(self, keys: list[bytes], snapshot: bool) -> list[Entry | None]:
         own = {key: mutation for key in keys if (mutation := self._buffer.mutations.get(key))}
         stored: dict[bytes, Entry | None] = {}
         with self._request():
-            if missing := [key for key in keys if key not in own or own[key].HasField("increment")]:
+            if missing := [key for key in keys if key not in own or is_increment(own[key])]:
                 entries, read_ts = await self._session.get_many(missing, self._start_ts)
                 self._start_ts = self._start_ts or read_ts
                 if read_ts != self._start_ts:
@@ -245,9 +258,14 @@ async def run(session: Session, work: Callable[[Transaction], Awaitable[T]]) -> 
     spans: list[Span] = []
     while True:
         txn, began = Transaction(session), time.monotonic()
+        reservation = Reservation(session, txn._id, spans, lease) if spans else None
         try:
-            async with Reservation(session, txn._id, spans, lease) if spans else nullcontext(), Committing(txn):
-                return await awaited(work(txn))
+            async with reservation or nullcontext(), Committing(txn):
+                result: T = await awaited(work(txn))
+                # A holder must not wait for another reservation, and only its keys' groups know that it is one.
+                if reservation and not reservation.overlaps(txn._footprint()):
+                    await reservation.release()
+                return result
         except Exception as error:
             if not (txn._conflict and _is_only(txn._conflict, error)):
                 raise

@@ -75,6 +75,9 @@ class Span:
         """The part that a scan has covered once it has returned `key`."""
         return Span(key, self.end) if reverse else Span(self.start, key + b"\0")
 
+    def overlaps(self, other: "Span") -> bool:
+        return (other.end is None or self.start < other.end) and (self.end is None or other.start < self.end)
+
     def encode(self) -> kv.KeyRange:
         return kv.KeyRange(start=self.start, end=self.end)
 

@@ -44,3 +44,7 @@ pub const FEEDS: Version = V0_8;
 pub const FEEDS_OUTLIVE_USERS: Version = Version::new(0, 9);
 /// A command on a keyspace can name the id and the state that it [expects](crate::keyspace::Expected).
 pub const KEYSPACE_EXPECTATIONS: Version = Version::new(0, 9);
+/// An increment in a transaction has a time to live, which apply gives to a new counter.
+pub const TXN_INCREMENT_TTLS: Version = Version::new(0, 9);
+/// A coordinator asks a leader to wait for the end of a reservation that has refused a blind write.
+pub const RESERVATION_WAITS: Version = Version::new(0, 9);

@@ -43,6 +43,11 @@ impl Held {
         Self { backend, reservation, renewals }
     }
 
+    /// Whether any of `keys` is reserved.
+    pub fn overlaps(&self, keys: &[Interval]) -> bool {
+        keys.iter().any(|interval| self.reservation.overlaps(interval))
+    }
+
     pub async fn release(self, timeout: Duration) {
         // A renewal that arrived after the release would reserve the keys again.
         if let Some((stop, task)) = self.renewals {

@@ -1,26 +1,32 @@
-use std::collections::VecDeque;
+//! Merges the pages of a snapshot with a transaction's buffered writes. Does no I/O.
+//!
+//! The merge reads the buffer in place, and stops at the scan's limit, so its cost does not depend on the buffer's size.
 
 use bytes::Bytes;
-use drover_types::{End, Interval};
+use drover_types::{End, Error, Interval, TxnUpdate};
 
 use crate::ScanOptions;
+use crate::buffer::{Buffer, value_after};
 
 /// The memory of a row besides its key and value.
 const ROW_BYTES: usize = 64;
 
-/// Merges snapshot rows with the transaction's buffered writes, in scan order.
+/// The state of one scan.
 #[derive(Debug)]
 pub(crate) struct Merge {
-    /// The buffered writes in the interval, in scan order. `None` is a delete.
-    own: VecDeque<(Bytes, Option<Bytes>)>,
+    interval: Interval,
+    options: ScanOptions,
+    /// The part of `interval` after the pages so far.
+    unmerged: Option<Interval>,
+    /// Whether the transaction has deleted every stored row so far.
+    is_all_deleted: bool,
     pub rows: Vec<(Bytes, Bytes)>,
     bytes: usize,
-    options: ScanOptions,
 }
 
 impl Merge {
-    pub fn new(own: Vec<(Bytes, Option<Bytes>)>, options: ScanOptions) -> Self {
-        Self { own: own.into(), rows: Vec::new(), bytes: 0, options }
+    pub fn new(interval: Interval, options: ScanOptions) -> Self {
+        Self { unmerged: Some(interval.clone()), interval, options, is_all_deleted: true, rows: Vec::new(), bytes: 0 }
     }
 
     pub fn is_full(&self) -> bool {
@@ -28,58 +34,90 @@ impl Merge {
         (rows > 0 && self.rows.len() >= rows) || (bytes > 0 && self.bytes >= bytes)
     }
 
-    fn push(&mut self, key: Bytes, value: Option<Bytes>) {
+    /// Merges the next `stored` rows, which are in scan order, and the buffered writes up to them.
+    ///
+    /// # Errors
+    /// If the scan reaches an increment of a value that is no counter.
+    pub fn page(
+        &mut self,
+        buffer: &mut Buffer,
+        stored: impl Iterator<Item = (Bytes, Bytes)>,
+        is_last: bool,
+    ) -> Result<(), Error> {
+        let Some(unmerged) = &self.unmerged else { return Ok(()) };
+        let reverse = self.options.reverse;
+        let mut own = buffer.live_in(unmerged, reverse).peekable();
+        let mut last = None;
+        let mut last_deleted = None;
+        for (key, value) in stored {
+            while !self.is_full()
+                && let Some(earlier) = own.next_if(|own| if reverse { **own > key } else { **own < key })
+            {
+                self.push(buffer, earlier, None)?;
+            }
+            if self.is_full() {
+                break;
+            }
+            own.next_if_eq(&&key);
+            self.is_all_deleted &= buffer.writes.get(&key) == Some(&TxnUpdate::Delete);
+            if self.is_all_deleted {
+                last_deleted = Some(key.clone());
+            }
+            self.push(buffer, &key, Some(value))?;
+            last = Some(key);
+        }
+        for later in own {
+            if !is_last || self.is_full() {
+                break;
+            }
+            self.push(buffer, later, None)?;
+        }
+        if let Some(last) = last {
+            self.unmerged = split_after(&self.interval, &last, reverse).1;
+        }
+        if let Some(deleted) = last_deleted {
+            // Copy the key. A slice would keep its whole page in memory.
+            let rest = split_after(&self.interval, &Bytes::copy_from_slice(&deleted), !reverse).0;
+            buffer.resume(self.interval.clone(), reverse, rest);
+        }
+        Ok(())
+    }
+
+    /// Adds the row that the buffer leaves of `key` and its `stored` value, if any.
+    fn push(&mut self, buffer: &Buffer, key: &Bytes, stored: Option<Bytes>) -> Result<(), Error> {
+        let value = match buffer.writes.get(key) {
+            Some(update) => value_after(key, update, stored.as_ref().filter(|_| !self.options.keys_only))?,
+            None => stored,
+        };
         if let Some(value) = value {
             self.bytes += key.len() + value.len() + ROW_BYTES;
-            self.rows.push((key, value));
+            self.rows.push((key.clone(), value));
         }
+        Ok(())
     }
 
-    /// Merges the next snapshot row.
-    pub fn row(&mut self, key: Bytes, value: Bytes) {
-        let reverse = self.options.reverse;
-        while !self.is_full()
-            && let Some((own, written)) =
-                self.own.pop_front_if(|(own, _)| if reverse { *own >= key } else { *own <= key })
-        {
-            let replaced = own == key;
-            self.push(own, written);
-            if replaced {
-                return;
-            }
+    /// Divides the interval into the part that the scan has read, and the rest. There is a rest only after a limit.
+    pub fn split(&self) -> (Interval, Option<Interval>) {
+        match self.rows.last().filter(|_| self.is_full()) {
+            Some((last, _)) => split_after(&self.interval, last, self.options.reverse),
+            None => (self.interval.clone(), None),
         }
-        if !self.is_full() {
-            self.push(key, Some(value));
-        }
-    }
-
-    /// Appends the remaining buffered writes after the last snapshot row.
-    pub fn finish(&mut self) {
-        while !self.is_full()
-            && let Some((own, written)) = self.own.pop_front()
-        {
-            self.push(own, written);
-        }
-    }
-
-    /// Divides `interval` into the part that the scan has read, and the rest. There is a rest only after a limit.
-    pub fn split(&self, interval: &Interval) -> (Interval, Option<Interval>) {
-        let Some((last, _)) = self.rows.last().filter(|_| self.is_full()) else { return (interval.clone(), None) };
-        let bound = if self.options.reverse { last.clone() } else { [&last[..], &[0]].concat().into() };
-        let lower = Interval::new(interval.start().clone(), End::Key(bound.clone())).ok();
-        let upper = Interval::new(bound, interval.end().clone()).ok();
-        let (seen, rest) = if self.options.reverse { (upper, lower) } else { (lower, upper) };
-        (seen.expect("it has the last row"), rest)
     }
 }
 
-/// The number of snapshot rows needed for `limit` results, given that each of `own` buffered writes may hide one.
-pub(crate) fn page_rows(limit: usize, own: usize) -> u64 {
-    u64::try_from(limit.saturating_add(own)).unwrap_or(u64::MAX)
+/// Divides `interval` into the part that a scan has read once it has returned `key`, and the rest.
+fn split_after(interval: &Interval, key: &Bytes, reverse: bool) -> (Interval, Option<Interval>) {
+    let bound = if reverse { key.clone() } else { [&key[..], &[0]].concat().into() };
+    let lower = Interval::new(interval.start().clone(), End::Key(bound.clone())).ok();
+    let upper = Interval::new(bound, interval.end().clone()).ok();
+    let (seen, rest) = if reverse { (upper, lower) } else { (lower, upper) };
+    (seen.expect("it has the key"), rest)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -88,66 +126,57 @@ mod tests {
         ScanOptions { reverse, rows, ..ScanOptions::default() }
     }
 
-    proptest! {
-        /// Compares the merge with a map that holds the snapshot with the writes applied.
-        #[test]
-        fn a_scan_shows_the_snapshot_with_own_writes_on_top(
-            rows in proptest::collection::btree_map(0u8..20, 0u8..3, 0..12),
-            own in proptest::collection::btree_map(0u8..20, proptest::option::of(3u8..6), 0..8),
-            reverse: bool,
-            limit in 0usize..8,
-        ) {
-            let bytes = |n: &u8| Bytes::copy_from_slice(&[*n]);
-            let mut model = rows.clone();
-            for (key, value) in &own {
-                match value {
-                    Some(value) => drop(model.insert(*key, *value)),
-                    None => drop(model.remove(key)),
-                }
-            }
-            let mut expect: Vec<(Bytes, Bytes)> = model.iter().map(|(k, v)| (bytes(k), bytes(v))).collect();
-            let mut own: Vec<_> = own.iter().map(|(k, v)| (bytes(k), v.as_ref().map(bytes))).collect();
-            let mut rows: Vec<_> = rows.iter().map(|(k, v)| (bytes(k), bytes(v))).collect();
-            if reverse {
-                expect.reverse();
-                own.reverse();
-                rows.reverse();
-            }
-            if limit > 0 {
-                expect.truncate(limit);
-            }
-            let mut merge = Merge::new(own, options(reverse, limit));
-            for (key, value) in rows {
-                if !merge.is_full() {
-                    merge.row(key, value);
-                }
-            }
-            merge.finish();
-            prop_assert_eq!(&merge.rows, &expect);
-            // The read interval covers every returned row, and shrinks only if the scan hit the limit.
-            let whole = Interval::all();
-            let (seen, rest) = merge.split(&whole);
-            prop_assert!((0..20).all(|key| seen.contains(&[key]) != rest.as_ref().is_some_and(|rest| rest.contains(&[key]))));
-            prop_assert!(merge.rows.iter().all(|(key, _)| seen.contains(key)));
-            let full = limit > 0 && expect.len() == limit;
-            prop_assert_eq!(full, seen != whole || (reverse && expect.last().is_some_and(|(k, _)| k.is_empty())));
-        }
+    fn bytes(byte: u8) -> Bytes {
+        Bytes::copy_from_slice(&[byte])
     }
 
-    #[test]
-    fn a_huge_limit_behaves_like_no_limit() {
-        assert_eq!([page_rows(1, 0), page_rows(2, 3)], [1, 5]);
-        for limit in [usize::MAX - 1, usize::MAX] {
-            assert_eq!(page_rows(limit, 2), u64::MAX);
-            let own = [("b".into(), Some("own".into())), ("c".into(), None)];
-            let mut merge = Merge::new(own.into(), options(false, limit));
-            for key in ["a", "c", "d"] {
-                merge.row(key.into(), "old".into());
+    fn in_order(rows: &BTreeMap<u8, u8>, reverse: bool) -> Vec<(Bytes, Bytes)> {
+        let rows = rows.iter().map(|(key, value)| (bytes(*key), bytes(*value)));
+        if reverse { rows.rev().collect() } else { rows.collect() }
+    }
+
+    proptest! {
+        /// Scans after each write, and compares with a map that holds the snapshot with the writes applied.
+        #[test]
+        fn a_scan_shows_the_snapshot_with_own_writes_on_top(
+            snapshot in proptest::collection::btree_map(0u8..12, 0u8..3, 0..12),
+            writes in proptest::collection::vec((0u8..12, proptest::option::of(3u8..6)), 1..24),
+            reverse: bool,
+            limit in 0usize..8,
+            page_rows in 1usize..5,
+        ) {
+            let whole = Interval::all();
+            let mut model = snapshot.clone();
+            let mut buffer = Buffer::default();
+            for (key, value) in writes {
+                match value {
+                    Some(value) => model.insert(key, value),
+                    None => model.remove(&key),
+                };
+                let put = value.map(|value| TxnUpdate::Put { value: bytes(value), ttl_ms: None });
+                buffer.write(bytes(key), put.unwrap_or(TxnUpdate::Delete));
+
+                let mut stored = in_order(&snapshot, reverse);
+                let part = buffer.stored_part(&whole, reverse);
+                stored.retain(|(key, _)| part.contains(key));
+                let mut merge = Merge::new(whole.clone(), options(reverse, limit));
+                for page in stored.chunks(page_rows) {
+                    merge.page(&mut buffer, page.iter().cloned(), false).unwrap();
+                }
+                merge.page(&mut buffer, std::iter::empty(), true).unwrap();
+
+                let mut expect = in_order(&model, reverse);
+                if limit > 0 {
+                    expect.truncate(limit);
+                }
+                prop_assert_eq!(&merge.rows, &expect);
+                // The read interval covers every returned row, and shrinks only if the scan hit the limit.
+                let (seen, rest) = merge.split();
+                let is_unread = |key: u8| rest.as_ref().is_some_and(|rest| rest.contains(&[key]));
+                prop_assert!((0..12).all(|key| seen.contains(&[key]) != is_unread(key)));
+                prop_assert!(merge.rows.iter().all(|(key, _)| seen.contains(key)));
+                prop_assert_eq!(limit > 0 && expect.len() == limit, seen != whole);
             }
-            merge.finish();
-            let rows = [("a", "old"), ("b", "own"), ("d", "old")];
-            assert_eq!(merge.rows, rows.map(|(key, value)| (Bytes::from(key), Bytes::from(value))));
-            assert_eq!(merge.split(&Interval::all()), (Interval::all(), None));
         }
     }
 
@@ -155,13 +184,15 @@ mod tests {
     fn the_read_interval_of_a_limited_scan_ends_at_its_last_row() {
         let range = |start: &'static str, end: &'static str| Interval::new(start, End::Key(end.into())).unwrap();
         let seen = |options| {
-            let mut merge = Merge::new(Vec::new(), options);
-            ["c", "d"].into_iter().for_each(|key| merge.row(key.into(), "1".into()));
-            merge.split(&range("a", "z")).0
+            let mut merge = Merge::new(range("a", "z"), options);
+            let stored = ["c", "d"].into_iter().map(|key| (key.into(), "1".into()));
+            merge.page(&mut Buffer::default(), stored, true).unwrap();
+            merge.split().0
         };
         assert_eq!(seen(options(false, 2)), range("a", "d\0"));
         assert_eq!(seen(options(true, 2)), range("d", "z"));
         assert_eq!(seen(options(false, 3)), range("a", "z"));
+        assert_eq!(seen(options(false, usize::MAX)), range("a", "z"));
         assert_eq!(seen(ScanOptions { bytes: 1, ..ScanOptions::default() }), range("a", "c\0"));
     }
 }

@@ -8,7 +8,7 @@ use drover_wire::{ReadOptions, ScanPageRequest};
 
 use crate::Transaction;
 use crate::buffer::value_after;
-use crate::merge::{Merge, page_rows};
+use crate::merge::Merge;
 
 /// Above this size, a scan takes the pages that the cluster chooses.
 const PAGE_BYTES: usize = 1 << 20;
@@ -79,38 +79,36 @@ impl Transaction {
         options: ScanOptions,
     ) -> Result<(Vec<(Bytes, Bytes)>, Option<Interval>), Error> {
         let ScanOptions { reverse, keys_only, rows, bytes } = options;
-        let mut own = self.own_rows(&interval, keys_only).await?;
-        if reverse {
-            own.reverse();
-        }
         let (start_ts, _snapshot_lock) = self.read_at().await;
-        // Fetch extra rows, because each buffered write may delete one.
-        let rows = if rows > 0 { page_rows(rows, own.len()) } else { 0 };
+        let stored = self.inner.lock().stored_part(&interval, reverse);
+        // A repeated scan begins with a deleted row, and the caller has probably deleted the last scan's rows too.
+        let rows = if rows > 0 && stored != interval { rows.saturating_mul(2).saturating_add(1) } else { rows };
         let mut request = ScanPageRequest {
-            interval: interval.clone(),
+            interval: stored,
             reverse,
             keys_only,
             count_only: false,
             prefixes_only: false,
-            limits: ScanLimits { rows, bytes: if bytes <= PAGE_BYTES { bytes as u64 } else { 0 } },
+            limits: ScanLimits { rows: rows as u64, bytes: if bytes <= PAGE_BYTES { bytes as u64 } else { 0 } },
             cursor: None,
             options: ReadOptions { read_ts: start_ts, timeout_ms: None },
         };
         let page_timeout = self.timeout();
-        let mut merge = Merge::new(own, options);
-        while !merge.is_full() {
+        let mut merge = Merge::new(interval, options);
+        loop {
             let page = self.record_failure(self.backend.read_page(request.clone(), page_timeout).await)?;
-            self.inner.lock().start_ts.get_or_insert(page.read_ts);
-            for entry in page.entries {
-                merge.row(entry.key, entry.version.value);
-            }
-            request.cursor = page.cursor;
-            if request.cursor.is_none() {
-                merge.finish();
+            let mut inner = self.inner.lock();
+            inner.start_ts.get_or_insert(page.read_ts);
+            let stored = page.entries.into_iter().map(|entry| (entry.key, entry.version.value));
+            merge.page(&mut inner, stored, page.cursor.is_none())?;
+            if merge.is_full() || page.cursor.is_none() {
                 break;
             }
+            request.cursor = page.cursor;
+            // Buffered deletes may have hidden the page's rows, and may hide many more.
+            request.limits.rows = request.limits.rows.saturating_mul(2);
         }
-        let (seen, rest) = merge.split(&interval);
+        let (seen, rest) = merge.split();
         self.add_read_range(seen);
         Ok((merge.rows, rest))
     }
@@ -135,19 +133,6 @@ impl Transaction {
     #[doc(hidden)]
     pub async fn version(&self, key: &Bytes) -> Result<Option<Versioned>, Error> {
         Ok(self.read_snapshot(std::slice::from_ref(key)).await?.pop().flatten())
-    }
-
-    /// The values that the buffered writes in `interval` leave, in key order. It adds nothing to the read set, because a
-    /// scan may stop before it reaches them.
-    async fn own_rows(&self, interval: &Interval, keys_only: bool) -> Result<Vec<(Bytes, Option<Bytes>)>, Error> {
-        let own = self.inner.lock().writes_in(interval);
-        let counters = own.iter().filter(|(_, update)| !keys_only && update.increments_by().is_some());
-        let stored = self.unvalidated().stored_values(counters.map(|(key, _)| key.clone()).collect()).await?;
-        let row = |(key, update): (Bytes, TxnUpdate)| {
-            let value = value_after(&key, &update, stored.get(&key))?;
-            Ok((key, value))
-        };
-        own.into_iter().map(row).collect()
     }
 
     /// The values of those `keys` that have one in the snapshot.

@@ -38,12 +38,22 @@ where
     let (mut conflicts, mut last_conflict, mut wanted) = (Conflicts::default(), None, None);
     let conflict = loop {
         let transaction = Transaction::new(Arc::clone(&backend), None, Some(due));
-        let held = match wanted.take() {
+        let mut held = match wanted.take() {
             Some((keys, lease)) => Some(Held::take(&backend, transaction.id, keys, lease, remaining()).await),
             None => None,
         };
         let (started, reserved) = (Instant::now(), held.is_some());
-        let result = transaction.finish_run(work(transaction.clone())).await;
+        let working = work(transaction.clone());
+        let worked = async {
+            let done = working.await;
+            // A holder must not wait for another reservation, and only the groups of its keys can tell that it is one.
+            let unused = held.take_if(|held| !held.overlaps(&transaction.inner.lock().footprint()));
+            if let Some(unused) = unused {
+                unused.release(remaining()).await;
+            }
+            done
+        };
+        let result = transaction.finish_run(worked).await;
         let took = started.elapsed();
         if let Some(held) = held {
             held.release(remaining()).await;

@@ -50,6 +50,10 @@ pub fn begin(backend: Arc<dyn Backend>, start_ts: Option<Timestamp>) -> Transact
     Transaction::new(backend, start_ts, None)
 }
 
+fn ttl_ms(ttl: Duration) -> u64 {
+    u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
+}
+
 impl Transaction {
     pub(crate) fn new(backend: Arc<dyn Backend>, start_ts: Option<Timestamp>, due: Option<Instant>) -> Self {
         let inner = Arc::new(Mutex::new(Buffer { start_ts, ..Buffer::default() }));
@@ -103,6 +107,16 @@ impl Transaction {
         inner.order.iter().filter_map(|key| Some((key.clone(), inner.writes[key].increments_by()?))).collect()
     }
 
+    /// The time to live in the buffered put or increment of `key`.
+    pub fn buffered_ttl(&self, key: &Bytes) -> Option<Duration> {
+        self.inner.lock().writes.get(key)?.ttl_ms().map(Duration::from_millis)
+    }
+
+    /// The number of keys with a buffered write.
+    pub fn written_keys(&self) -> usize {
+        self.inner.lock().order.len()
+    }
+
     /// The snapshot timestamp, once the first read or the commit has chosen it.
     pub fn start_ts(&self) -> Option<Timestamp> {
         self.inner.lock().start_ts
@@ -142,8 +156,7 @@ impl Transaction {
 
     /// Buffers a put that expires `ttl` after the commit. `ttl` is rounded down to milliseconds, with a minimum of one.
     pub fn put_ttl(&self, key: impl Into<Bytes>, value: impl Into<Bytes>, ttl: Duration) {
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
-        self.write(key, Update::Put { value: value.into(), ttl_ms: Some(ttl_ms) });
+        self.write(key, Update::Put { value: value.into(), ttl_ms: Some(ttl_ms(ttl)) });
     }
 
     /// Buffers a put that expires at the cluster time `expire_at`. If that time has come by the commit, the key is
@@ -169,7 +182,17 @@ impl Transaction {
     /// The same `FAILED_PRECONDITION`, if the transaction's own write of the key already shows that.
     pub fn increment(&self, key: impl Into<Bytes>, by: i64) -> Result<(), Error> {
         let key = key.into();
-        self.inner.lock().increment(key.clone(), by).map_err(|error| error.naming(&key))
+        self.inner.lock().increment(key.clone(), by, None).map_err(|error| error.naming(&key))
+    }
+
+    /// Like [`Transaction::increment`]. If this increment creates the key, it expires `ttl` after the commit, rounded as
+    /// in [`Transaction::put_ttl`]. An existing key keeps its expiry. The commit needs cluster version 0.9.
+    ///
+    /// # Errors
+    /// As [`Transaction::increment`].
+    pub fn increment_ttl(&self, key: impl Into<Bytes>, by: i64, ttl: Duration) -> Result<(), Error> {
+        let key = key.into();
+        self.inner.lock().increment(key.clone(), by, Some(ttl_ms(ttl))).map_err(|error| error.naming(&key))
     }
 
     /// Buffers a delete of each key in `interval`, and returns their number. The interval counts as read.
@@ -210,10 +233,7 @@ impl Transaction {
 
     /// Discards all buffered writes and acknowledgements.
     pub fn discard(&self) {
-        let mut inner = self.inner.lock();
-        inner.feed_acks.clear();
-        inner.writes.clear();
-        inner.order.clear();
+        self.inner.lock().discard();
     }
 
     /// Buffers a write if the expectation holds, and returns whether it held. The key counts as read.

@@ -239,6 +239,7 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
         observed_version: observed_version.map_or(0, |v| v.0),
         pass_on: call.pass_on,
         reserve: None,
+        outwait: None,
         sender: None,
         body: Some(body),
     }

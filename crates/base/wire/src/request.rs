@@ -300,6 +300,7 @@ pub fn decode_mutation(mutation: v1::Mutation) -> Result<Mutation, WireError> {
         v1::mutation::Update::PutUntil(put) => checked_put(put.value, None, Some(Timestamp::from_raw(put.expire_at)))?,
         v1::mutation::Update::Delete(_) => TxnUpdate::Delete,
         v1::mutation::Update::Increment(by) => TxnUpdate::increment(by),
+        v1::mutation::Update::IncrementTtl(update) => TxnUpdate::increment_ttl(update.by, ttl(update.ttl_ms)),
     };
     Ok(Mutation { key: mutation.key, update })
 }

@@ -1,14 +1,12 @@
 //! The entry point for client requests and catalog commands.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
-use drover_catalog::{
-    CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, Meta, RequestId, Version, features,
-};
+use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, Meta, RequestId, Version};
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_raftgroup::{KeyQueues, SharedTimestamps};
@@ -44,7 +42,8 @@ pub struct Coordinator {
     settling: Arc<Semaphore>,
     parking: Parking,
     pub(crate) backlog: Arc<Backlog>,
-    blind_prepares: AtomicBool,
+    /// The highest cluster version that this node has read.
+    cluster_version: Mutex<Version>,
     /// The commits across groups that take turns on a contended key.
     pub(crate) contended: KeyQueues,
 }
@@ -59,7 +58,7 @@ impl Coordinator {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let backlog = Backlog::new(options.txn_cleanup_bytes);
-        let (issued, route_lease, blind_prepares, contended) = Default::default();
+        let (issued, route_lease, cluster_version, contended) = Default::default();
         Self {
             dispatcher,
             timestamps,
@@ -69,18 +68,20 @@ impl Coordinator {
             settling,
             parking,
             backlog,
-            blind_prepares,
+            cluster_version,
             contended,
         }
     }
 
     /// Lets commits use the features of a cluster version that the caller has read.
     pub fn note_cluster_version(&self, version: Version) {
-        self.blind_prepares.fetch_or(version >= features::BLIND_PREPARES, Ordering::Relaxed);
+        let mut known = self.cluster_version.lock();
+        *known = version.max(*known);
     }
 
-    pub(crate) fn has_blind_prepares(&self) -> bool {
-        self.blind_prepares.load(Ordering::Relaxed)
+    /// Whether the cluster version is known to allow one of the [`drover_catalog::features`].
+    pub(crate) fn has_feature(&self, feature: Version) -> bool {
+        *self.cluster_version.lock() >= feature
     }
 
     /// This node's route cache.

@@ -8,15 +8,19 @@
 //!    before it are gone, so that its snapshot includes them. Repeating the request renews the lease.
 //! 3. *Ended*. It stays in the queue until the writes that it delayed have had their turn. A write therefore does not
 //!    wait for a series of reservations.
+//!
+//! Nothing waits for a reservation while it holds locks or a reservation, so the waits form no cycle. A prepare is
+//! refused instead. If its key is blind, the coordinator releases the locks and calls [`Group::outwait_reservations`].
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use drover_seams::blocking;
 use drover_types::{
-    CatalogVersion, Error, KeyRole, ReadOp, ReadReply, Reason, Reservation, TxnId, TxnPrepare, TxnStatus, TxnWrite,
-    WriteKind, WriteOp,
+    CatalogVersion, Error, KeyRole, ReadOp, ReadReply, Reason, Reservation, TxnId, TxnStatus, TxnWrite, WriteKind,
+    WriteOp,
 };
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -31,6 +35,8 @@ use crate::leadership::Leadership;
 
 /// Maximum number of reservations in a group, in any stage.
 const MAX_RESERVATIONS: usize = 128;
+/// Maximum number of refused transactions that one reservation lets go before the next.
+const MAX_RETURNING: usize = 1024;
 /// Renewals cannot keep a reservation active for longer.
 const MAX_ACTIVE: Duration = Duration::from_secs(300);
 /// Time for a refused write to come back. It exceeds a coordinator's longest backoff plus a slow round trip.
@@ -63,6 +69,10 @@ struct Slot {
     delayed: TaskTracker,
     /// Whether a write ran out of time waiting and will be sent again.
     refused: AtomicBool,
+    /// The transactions that have waited for this reservation without a write, and will prepare again.
+    returning: Mutex<BTreeSet<TxnId>>,
+    /// Notified when one of them has.
+    returned: Notify,
     /// Set when the keys have no locks after the end. One delayed write polls for all.
     unlocked: OnceCell<()>,
 }
@@ -75,6 +85,22 @@ impl Slot {
     /// Whether a refused write will soon come back. After a renewal, that may take until the end.
     fn expects_retry(&self) -> bool {
         self.refused.load(Ordering::SeqCst) && !(self.renewed.load(Ordering::SeqCst) && self.is_active())
+    }
+
+    async fn wait_until_all_returned(&self) {
+        while !self.returning.lock().is_empty() {
+            self.returned.notified().await;
+        }
+    }
+
+    /// Notes that a write has been admitted, which may be one that this reservation waits for.
+    fn note_admitted(&self, kind: &WriteKind) {
+        let WriteKind::Txn(step) = kind else { return };
+        let mut returning = self.returning.lock();
+        if returning.contains(&step.id()) && self.blocks(kind) {
+            returning.remove(&step.id());
+            self.returned.notify_one();
+        }
     }
 
     fn blocks(&self, kind: &WriteKind) -> bool {
@@ -165,6 +191,8 @@ impl Reservations {
             ended: CancellationToken::new(),
             delayed: TaskTracker::new(),
             refused: AtomicBool::new(false),
+            returning: Mutex::default(),
+            returned: Notify::new(),
             unlocked: OnceCell::new(),
         });
         state.queue.push(Arc::clone(&slot));
@@ -193,6 +221,8 @@ impl Reservations {
         slot.delayed.wait().await;
         if slot.refused.load(Ordering::SeqCst) {
             tokio::time::sleep(RETRY_WINDOW).await;
+        } else {
+            let _ = tokio::time::timeout(RETRY_WINDOW, slot.wait_until_all_returned()).await;
         }
         self.state.lock().queue.retain(|other| !Arc::ptr_eq(other, slot));
         self.left.notify_waiters();
@@ -202,10 +232,33 @@ impl Reservations {
     fn try_admit(&self, kind: &WriteKind) -> Result<TaskTrackerToken, Vec<Arc<Slot>>> {
         let state = self.state.lock();
         let in_flight = state.writes.token();
-        let mut blockers: Vec<_> = state.queue.iter().filter(|slot| slot.is_active()).cloned().collect();
+        let queue = state.queue.clone();
         drop(state);
-        blockers.retain(|slot| slot.blocks(kind));
-        if blockers.is_empty() { Ok(in_flight) } else { Err(blockers) }
+        let blockers: Vec<_> = queue.iter().filter(|slot| slot.is_active() && slot.blocks(kind)).cloned().collect();
+        if !blockers.is_empty() {
+            return Err(blockers);
+        }
+        queue.iter().for_each(|slot| slot.note_admitted(kind));
+        Ok(in_flight)
+    }
+
+    fn is_holder(&self, id: TxnId) -> bool {
+        self.state.lock().queue.iter().any(|slot| slot.is_active() && slot.reservation.id() == id)
+    }
+
+    /// Returns the active reservations that overlap `wanted`. After its end, each lets that transaction's prepare go
+    /// before the next reservation.
+    fn expect_prepare(&self, wanted: &Reservation) -> Vec<Arc<Slot>> {
+        let overlaps = |slot: &Slot| wanted.intervals().iter().any(|interval| slot.reservation.overlaps(interval));
+        let mut blockers = self.state.lock().queue.clone();
+        blockers.retain(|slot| slot.is_active() && overlaps(slot));
+        for slot in &blockers {
+            let mut returning = slot.returning.lock();
+            if returning.len() < MAX_RETURNING {
+                returning.insert(wanted.id());
+            }
+        }
+        blockers
     }
 
     fn admit(&self) -> TaskTrackerToken {
@@ -215,14 +268,40 @@ impl Reservations {
     /// Admits a write once `blockers` have ended, unless that takes longer than `timeout`.
     async fn admit_after(&self, blockers: &[Arc<Slot>], timeout: Duration) -> Result<TaskTrackerToken, Error> {
         let _delayed: Vec<_> = blockers.iter().map(|slot| slot.delayed.token()).collect();
-        if tokio::time::timeout(timeout, join_all(blockers.iter().map(|slot| slot.ended.cancelled()))).await.is_ok() {
-            return Ok(self.admit());
+        let ended = wait_until_ended(blockers, timeout).await;
+        if ended.is_err() {
+            blockers.iter().for_each(|slot| slot.refused.store(true, Ordering::SeqCst));
         }
-        blockers.iter().for_each(|slot| slot.refused.store(true, Ordering::SeqCst));
-        let holder = blockers[0].reservation.id();
-        let message = format!("transaction {holder} has reserved a key of this write; nothing was changed; retry");
-        Err(Error::definite(Reason::Locked, message))
+        ended.map(|()| self.admit())
     }
+}
+
+/// Fails with a transient error unless all `blockers` end within `timeout`.
+async fn wait_until_ended(blockers: &[Arc<Slot>], timeout: Duration) -> Result<(), Error> {
+    if tokio::time::timeout(timeout, join_all(blockers.iter().map(|slot| slot.ended.cancelled()))).await.is_ok() {
+        return Ok(());
+    }
+    let holder = blockers[0].reservation.id();
+    let message = format!("transaction {holder} has reserved a key of this write; nothing was changed; retry");
+    Err(Error::definite(Reason::Locked, message))
+}
+
+/// How long a request may wait. It leaves time to respond, or the coordinator would have to treat the outcome as unknown.
+fn wait_limit(deadline: Instant) -> Duration {
+    deadline.saturating_duration_since(Instant::now()) / 2
+}
+
+/// The error of a `step` that does not wait for its `blockers`. It names a blind key only if no other key is reserved,
+/// because the coordinator then waits and tries again.
+fn conflict(step: &TxnWrite, blockers: &[Arc<Slot>]) -> Error {
+    let is_blind = |index| matches!(step, TxnWrite::Prepare(prepare) if prepare.is_blind(index));
+    let reserved = step.keys().enumerate().filter_map(|(index, key)| {
+        let slot = blockers.iter().find(|slot| slot.reservation.contains(key))?;
+        Some((is_blind(index), key, slot.reservation.id()))
+    });
+    let (_, key, holder) = reserved.min_by_key(|(is_blind, ..)| *is_blind).expect("a reservation blocks this step");
+    let before = format!("transaction {holder} has reserved ");
+    Error::naming_key(Reason::TxnConflict, &before, key, "; nothing was changed; run the transaction again")
 }
 
 impl Group {
@@ -264,6 +343,42 @@ impl Group {
         .boxed()
     }
 
+    /// Waits until the active reservations that overlap `wanted` have ended, and reserves nothing. The transaction's next
+    /// prepare goes before the next reservation of those keys, if it arrives soon. The caller must hold no locks.
+    ///
+    /// # Errors
+    /// All definite. [`Reason::TxnConflict`] if the transaction holds a reservation in this group, and [`Reason::Locked`]
+    /// if the others outlast the call.
+    pub fn outwait_reservations(
+        &self,
+        wanted: Reservation,
+        observed: Option<CatalogVersion>,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        async move {
+            let leadership = self.require_leader()?;
+            if leadership.reservations.is_holder(wanted.id()) {
+                let message = "a transaction that holds a reservation waits for no other; nothing was changed";
+                return Err(Error::definite(Reason::TxnConflict, message));
+            }
+            let blockers = leadership.reservations.expect_prepare(&wanted);
+            leadership.wait_for(deadline, wait_until_ended(&blockers, wait_limit(deadline))).await??;
+            self.wait_for_cleanup(&blockers, observed, deadline).await;
+            Ok(())
+        }
+        .boxed()
+    }
+
+    /// A holder resolves its locks after its release. If they refused a write that has waited, it would lose its turn to
+    /// the next holder, and then meet that one's locks. The write's own checks report any lock or error that remains.
+    async fn wait_for_cleanup(&self, ended: &[Arc<Slot>], observed: Option<CatalogVersion>, deadline: Instant) {
+        let mut cleanups = Vec::new();
+        for slot in ended {
+            cleanups.push(slot.unlocked.get_or_try_init(move || self.wait_unlocked(&slot.reservation, observed)));
+        }
+        let _ = tokio::time::timeout(wait_limit(deadline).min(CLEANUP_WINDOW), join_all(cleanups)).await;
+    }
+
     async fn wait_unlocked(&self, reservation: &Reservation, observed: Option<CatalogVersion>) -> Result<(), Error> {
         while self.has_locks(reservation, observed)? {
             tokio::time::sleep(LOCK_POLL).await;
@@ -298,45 +413,34 @@ impl Group {
             Ok(in_flight) => return Ok(in_flight),
             Err(blockers) => blockers,
         };
-        // A prepare does not wait: the holder may be waiting for its locks in another group.
+        // The holder may be waiting for a prepare's locks in another group, or for this transaction's own reservation.
         if let WriteKind::Txn(step) = &op.kind
-            && let TxnWrite::Prepare(prepare) = step.as_ref()
+            && (matches!(**step, TxnWrite::Prepare(_)) || leadership.reservations.is_holder(step.id()))
         {
-            if self.is_committed(prepare, op.observed_version, deadline).await? {
+            if self.is_committed(step, op.observed_version, deadline).await? {
                 return Ok(leadership.reservations.admit());
             }
-            let reserved = &blockers[0].reservation;
-            let key = step.keys().find(|key| reserved.contains(key)).expect("the reservation blocks this step");
-            let before = format!("transaction {} has reserved ", reserved.id());
-            let after = "; nothing was changed; run the transaction again";
-            return Err(Error::naming_key(Reason::TxnConflict, &before, key, after));
+            return Err(conflict(step, &blockers));
         }
-        // Leave time to respond, or the coordinator would have to treat the outcome as unknown.
-        let timeout = || deadline.saturating_duration_since(Instant::now()) / 2;
-        let in_flight =
-            leadership.wait_for(deadline, leadership.reservations.admit_after(&blockers, timeout())).await??;
-        // A holder resolves its locks after its release. If they refused this write, it would lose its turn to the next
-        // holder, and then meet that one's locks. The write's own checks report any lock or error that remains.
-        let observed = op.observed_version;
-        let mut cleanups = Vec::new();
-        for slot in &blockers {
-            cleanups.push(slot.unlocked.get_or_try_init(move || self.wait_unlocked(&slot.reservation, observed)));
-        }
-        let _ = tokio::time::timeout(timeout().min(CLEANUP_WINDOW), join_all(cleanups)).await;
+        let admitted = leadership.reservations.admit_after(&blockers, wait_limit(deadline));
+        let in_flight = leadership.wait_for(deadline, admitted).await??;
+        self.wait_for_cleanup(&blockers, op.observed_version, deadline).await;
         Ok(in_flight)
     }
 
-    /// Whether `prepare` repeats the primary's prepare of a committed transaction, whose outcome apply must return.
+    /// Whether `step` repeats the commit or the primary's prepare of a committed transaction, whose outcome apply must
+    /// return.
     async fn is_committed(
         &self,
-        prepare: &TxnPrepare,
+        step: &TxnWrite,
         observed: Option<CatalogVersion>,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        if prepare.mutations.first().is_none_or(|first| first.key != prepare.primary) {
+        let primary = step.first_key();
+        if matches!(step, TxnWrite::Prepare(prepare) if prepare.primary != *primary) {
             return Ok(false);
         }
-        let status = ReadOp::TxnStatus { id: prepare.txn.id, primary: prepare.primary.clone(), role: KeyRole::Primary };
+        let status = ReadOp::TxnStatus { id: step.id(), primary: primary.clone(), role: KeyRole::Primary };
         Ok(matches!(
             self.serve_read(status, observed, None, deadline).await?,
             ReadReply::TxnStatus(TxnStatus::Committed { .. })
@@ -350,7 +454,7 @@ fn ended_early() -> Error {
 
 #[cfg(test)]
 mod tests {
-    use drover_types::Interval;
+    use drover_types::{Attempt, Interval, Mutation, Timestamp, TxnPrepare, TxnRef, TxnUpdate};
 
     use super::*;
 
@@ -382,6 +486,32 @@ mod tests {
         tokio::task::yield_now().await;
         let _in_flight = delayed.await.unwrap();
         assert_eq!(second.await.unwrap().len(), 1, "the next holder waits for the write");
+    }
+
+    #[tokio::test]
+    async fn a_prepare_that_waited_goes_before_the_next_reservation() {
+        let all = Arc::default();
+        start(&all, 1, "hot").await.unwrap();
+        let mut second = start(&all, 2, "hot");
+        assert_eq!(all.expect_prepare(&reservation(3, "hot")).len(), 1);
+        all.release(TxnId([1; 16]));
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        assert!(second.try_recv().is_err());
+        let prepare = TxnPrepare {
+            txn: TxnRef { id: TxnId([3; 16]), attempt: Attempt::default() },
+            start_ts: Timestamp::ZERO,
+            primary: "hot".into(),
+            fingerprint: 0,
+            ttl_ms: 0,
+            supersedes: false,
+            mutations: vec![Mutation { key: "hot".into(), update: TxnUpdate::Delete }],
+            blind: vec![true],
+        };
+        let _in_flight = all.try_admit(&WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).unwrap();
+        assert!(all.state.lock().queue[0].returning.lock().is_empty());
+        assert_eq!(second.await.unwrap().len(), 1, "the next holder waits for the prepare");
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use serde_json::{Map, Value, json};
 
 use super::interrupt::InFlight;
 use super::kv::{no_value_json, row_line};
+use super::notation::parse_period;
 use super::settle::print_verdict;
 use super::shell::words;
 use super::{Exit, Global, Notation, Output, Settle, UsageError, change, notice};
@@ -31,6 +33,7 @@ pub enum Command {
     ///   delete KEY                 deletes
     ///   delete-range START END     deletes the keys from START up to END (- for no bound)
     ///   increment KEY [BY]         adds to a counter without reading it
+    ///     [--ttl DURATION]         and expires the counter after this long, if it is new
     ///   snapshot get|scan ...      reads without conflicting with other writes
     ///   expect KEY VALUE           aborts with exit code 1 unless the key has this value
     ///   expect-absent KEY          aborts with exit code 1 unless the key is absent
@@ -66,7 +69,7 @@ enum Operation {
     Put(Bytes, Bytes),
     Delete(Bytes),
     DeleteRange(Interval),
-    Increment(Bytes, i64),
+    Increment(Bytes, i64, Option<Duration>),
     SnapshotGet(Bytes),
     SnapshotScan(Interval, usize),
     Expect(Bytes, Expectation),
@@ -145,11 +148,7 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
         // An empty bound may come from an unset variable.
         ["delete-range", "", _] => return Err(UsageError("START is empty; use - for no bound".to_owned())),
         ["delete-range", start, end] => Operation::DeleteRange(interval(start, end)?),
-        ["increment", key] => Operation::Increment(bytes(key)?, 1),
-        ["increment", key, by] => {
-            let by = by.parse().map_err(|_| UsageError(format!("{by:?} is not a 64-bit integer")))?;
-            Operation::Increment(bytes(key)?, by)
-        }
+        ["increment", key, rest @ ..] => parse_increment(bytes(key)?, rest)?,
         ["snapshot", read @ ..] => match parse_line(read, notation)? {
             Operation::Get(key) => Operation::SnapshotGet(key),
             Operation::Scan(interval, limit) => Operation::SnapshotScan(interval, limit),
@@ -162,12 +161,27 @@ fn parse_line(words: &[&str], notation: Notation) -> Result<Operation, UsageErro
         [] => return Err(UsageError("nothing to do".to_owned())),
         [name, ..] => {
             let known = "get KEY, scan START [END] [LIMIT], put KEY VALUE, delete KEY, delete-range START END, \
-                         increment KEY [BY], snapshot get|scan ..., expect KEY VALUE, expect-absent KEY";
+                         increment KEY [BY] [--ttl DURATION], snapshot get|scan ..., expect KEY VALUE, \
+                         expect-absent KEY";
             return Err(UsageError(format!(
                 "{name:?} is unknown or has the wrong arguments; expected one of: {known}"
             )));
         }
     })
+}
+
+/// Parses the `words` after the key of an increment.
+fn parse_increment(key: Bytes, words: &[&str]) -> Result<Operation, UsageError> {
+    let (by, ttl) = match *words {
+        [] => ("1", None),
+        [by] => (by, None),
+        ["--ttl", ttl] => ("1", Some(ttl)),
+        [by, "--ttl", ttl] | ["--ttl", ttl, by] => (by, Some(ttl)),
+        _ => return Err(UsageError("expected increment KEY [BY] [--ttl DURATION]".to_owned())),
+    };
+    let by = by.parse().map_err(|_| UsageError(format!("{by:?} is not a 64-bit integer")))?;
+    let ttl = ttl.map(parse_period).transpose().map_err(|why| UsageError(format!("--ttl: {why}")))?;
+    Ok(Operation::Increment(key, by, ttl))
 }
 
 async fn script(global: &Global, file: Option<PathBuf>, output: &mut Output) -> anyhow::Result<Exit> {
@@ -226,7 +240,8 @@ async fn perform(txn: &Transaction, operations: &[Operation]) -> Result<ScriptRe
                 rows.extend(txn.snapshot().scan(range, false, limit).await?.into_iter().map(present));
             }
             Operation::DeleteRange(range) => drop(txn.delete_range(range).await?),
-            Operation::Increment(key, by) => txn.increment(key, by)?,
+            Operation::Increment(key, by, None) => txn.increment(key, by)?,
+            Operation::Increment(key, by, Some(ttl)) => txn.increment_ttl(key, by, ttl)?,
             Operation::Put(key, value) => txn.put(key, value),
             Operation::Delete(key) => txn.delete(key),
             Operation::Expect(key, expect) => {
@@ -413,6 +428,19 @@ mod tests {
         ];
         assert_eq!(parse(text, Notation::Escaped).unwrap(), expect);
         assert_eq!(parse("get 61", Notation::Hex).unwrap(), [Operation::Get("a".into())]);
+    }
+
+    #[test]
+    fn an_increment_takes_an_amount_and_a_ttl() {
+        let minute = Some(Duration::from_secs(60));
+        let table = [("", 1, None), ("-2", -2, None), ("--ttl 1m", 1, minute), ("3 --ttl 1m", 3, minute)];
+        for (words, by, ttl) in table {
+            let parsed = parse(&format!("increment k {words}"), Notation::Escaped).unwrap();
+            assert_eq!(parsed, [Operation::Increment("k".into(), by, ttl)]);
+        }
+        for words in ["--ttl", "--ttl 60", "--ttl 0s", "1 1m"] {
+            assert!(parse(&format!("increment k {words}"), Notation::Escaped).is_err(), "{words}");
+        }
     }
 
     #[test]

@@ -37,14 +37,16 @@ pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Ev
     Ok(([head, op.value.clone()].concat().into(), result))
 }
 
-/// The put that a transaction's increment of `key` amounts to. It keeps the expiry of the `current` value.
-pub(crate) fn sum(key: &Bytes, current: Option<Versioned>, by: i64) -> Result<TxnUpdate, Refusal> {
+/// The put that a transaction's increment of `key` amounts to. It keeps the expiry of the `current` value, and
+/// only a new counter gets `ttl_ms`.
+pub(crate) fn sum(key: &Bytes, current: Option<Versioned>, by: i64, ttl_ms: Option<u64>) -> Result<TxnUpdate, Refusal> {
     let sum = add_to_counter(current.as_ref().map(|current| &current.value[..]), by);
     let sum = if guards::on(Guard::TxnSumChecked) { sum } else { sum.or(Ok(by)) };
     let value = sum.map_err(|error| Refusal::Counter { key: key.clone(), error })?.to_string().into();
-    Ok(match current.and_then(|current| current.expire_at) {
-        Some(expire_at) => TxnUpdate::PutUntil { value, expire_at },
-        None => TxnUpdate::Put { value, ttl_ms: None },
+    Ok(match current.map(|current| current.expire_at) {
+        Some(Some(expire_at)) => TxnUpdate::PutUntil { value, expire_at },
+        Some(None) => TxnUpdate::Put { value, ttl_ms: None },
+        None => TxnUpdate::Put { value, ttl_ms },
     })
 }
 

@@ -1,7 +1,7 @@
 //! Transactions on hot keys and large ranges, and slow ones. The keys under `a` and under `z` are in different groups.
 
 use std::io::{Seek, Write};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use drover_client::{Client, Error, Interval};
@@ -69,6 +69,13 @@ async fn increments_snapshot_reads_and_range_deletes_need_no_second_run() {
     let shown = feed("shell", "begin\nincrement n 5\ndel --prefix c/\nshow\ncommit\nscan\n").await;
     assert!(shown.contains("  delete c/00000\n") && shown.contains("  increment n 5\n"), "{shown}");
     assert!(shown.ends_with("\nn\t3\n"), "{shown}");
+
+    feed("txn run", "increment script --ttl 1h\nincrement n --ttl 1h\n").await;
+    let shown = feed("shell", "begin\nincrement shell 2 --ttl 1h\nshow\ncommit\n").await;
+    assert!(shown.contains("  increment shell 2 --ttl 3600000ms\n"), "{shown}");
+    for (key, expires) in [("script", true), ("shell", true), ("n", false)] {
+        assert_eq!(client.get(key).await.unwrap().unwrap().expire_at.is_some(), expires, "{key}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,4 +101,47 @@ async fn a_transaction_that_outlasts_a_lease_commits_beside_a_writer_of_its_key(
         never = writer => match never {},
     }
     assert_eq!(client.get("z").await.unwrap().unwrap().value, "done");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_slow_reader_of_a_counter_makes_none_of_its_writers_run_again() {
+    let (_cluster, client) = start().await;
+    let runs = &AtomicU32::new(0);
+    let has_read = AtomicBool::new(false);
+    let worker = async |worker: u32| {
+        let mut commits = 0_u32;
+        let mut commits_after = 0;
+        while commits_after < 5 {
+            let work = |txn: drover_client::Transaction| async move {
+                runs.fetch_add(1, Ordering::Relaxed);
+                txn.put(format!("a/{worker}"), "row");
+                txn.increment("z-count", 1)
+            };
+            client.transaction(work).await.unwrap();
+            commits += 1;
+            commits_after += u32::from(has_read.load(Ordering::Relaxed));
+        }
+        commits
+    };
+    let reader_runs = &AtomicU32::new(0);
+    let reader = async {
+        let work = |txn: drover_client::Transaction| async move {
+            reader_runs.fetch_add(1, Ordering::Relaxed);
+            let count = txn.get("z-count").await?;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            txn.put("b-report", count.unwrap_or_default());
+            Ok::<_, Error>(())
+        };
+        // Only the fourth run of a transaction has a reservation.
+        while reader_runs.swap(0, Ordering::Relaxed) < 4 {
+            client.transaction(work).await.unwrap();
+        }
+        has_read.store(true, Ordering::Relaxed);
+    };
+    let (commits, ()) = tokio::join!(join_all((0..8).map(&worker)), reader);
+    let commits: u32 = commits.iter().sum();
+    eprintln!("{} runs for {commits} commits", runs.load(Ordering::Relaxed));
+    assert_eq!(runs.load(Ordering::Relaxed), commits);
+    assert_eq!(client.get("z-count").await.unwrap().unwrap().value, commits.to_string());
 }

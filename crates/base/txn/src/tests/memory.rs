@@ -24,6 +24,12 @@ pub struct State {
     pub faults: VecDeque<Error>,
     pub commits: Vec<CommitRequest>,
     pub reservations: Vec<Reservation>,
+    /// For each reservation, the number of commits before it.
+    pub reserved_after: Vec<usize>,
+    /// The sum of the row limits of all pages.
+    pub requested_rows: u64,
+    /// The number of keys in all point reads.
+    pub requested_keys: usize,
 }
 
 impl State {
@@ -44,6 +50,7 @@ impl State {
 
     /// A cursor is two bytes: the snapshot, and the number of rows to skip.
     fn page(&mut self, request: &ScanPageRequest) -> ScanPage {
+        self.requested_rows += request.limits.rows;
         let (at, skip) = match &request.cursor {
             Some(cursor) => (Timestamp::from_raw(cursor[0].into()), cursor[1].into()),
             None => (request.options.read_ts.unwrap_or_else(|| self.tick()), 0),
@@ -113,6 +120,7 @@ impl Backend for Memory {
     ) -> Reply<'_, (Vec<Option<Versioned>>, Timestamp)> {
         self.call(move |state| {
             let at = at.unwrap_or_else(|| state.tick());
+            state.requested_keys += keys.len();
             Ok((keys.iter().map(|key| state.get(key, at)).collect(), at))
         })
     }
@@ -133,6 +141,7 @@ impl Backend for Memory {
     fn reserve(&self, reservation: Reservation, _: Duration) -> Reply<'_, ()> {
         self.call(|state| {
             state.reservations.push(reservation);
+            state.reserved_after.push(state.commits.len());
             Err(Error::definite(Reason::Unavailable, "no reservations"))
         })
     }

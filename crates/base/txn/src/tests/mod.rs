@@ -3,6 +3,7 @@
 mod memory;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drover_types::{Error, Interval, Reason, Timestamp, TxnUpdate, Update};
@@ -95,6 +96,67 @@ async fn an_increment_reads_nothing_and_folds_into_the_keys_own_write() {
     assert!(txn.contents().read_keys.is_empty() && txn.contents().read_intervals.is_empty());
     assert_eq!((txn.get("n").await, txn.contents().read_keys), (Ok(Some("9".into())), vec!["n".into()]));
     assert_eq!(txn.increment("n", i64::MAX).unwrap_err().reason, Reason::FailedPrecondition);
+}
+
+#[tokio::test]
+async fn only_the_increment_that_may_create_a_key_gives_it_a_ttl() {
+    let txn = begin(store(&[]), None);
+    let minute = Duration::from_secs(60);
+    txn.put("put", "1");
+    txn.delete("deleted");
+    txn.increment("incremented", 1).unwrap();
+    for (key, ttl) in [("new", Some(minute)), ("deleted", Some(minute)), ("put", None), ("incremented", None)] {
+        txn.increment_ttl(key, 1, minute).unwrap();
+        txn.increment_ttl(key, 1, 2 * minute).unwrap();
+        txn.increment(key, 1).unwrap();
+        assert_eq!(txn.buffered_ttl(&key.into()), ttl, "{key}");
+    }
+}
+
+#[tokio::test]
+async fn a_scan_for_one_row_reads_one_row_however_many_writes_are_buffered() {
+    for reverse in [false, true] {
+        let store = store(&["a", "z"]);
+        let txn = begin(store.clone(), None);
+        for n in 0..10_000 {
+            txn.put(format!("put/{n}"), "own");
+            txn.delete(format!("deleted/{n}"));
+            txn.increment(format!("counter/{n}"), 1).unwrap();
+        }
+        let first = if reverse { "z" } else { "a" };
+        assert_eq!(txn.scan(Interval::all(), reverse, 1).await.unwrap(), [(first.into(), "old".into())]);
+        let state = store.0.lock();
+        assert_eq!((state.requested_rows, state.requested_keys), (1, 0));
+    }
+}
+
+#[tokio::test]
+async fn deleting_the_first_row_in_a_loop_reads_each_row_a_few_times() {
+    let keys: Vec<&str> = "a b c d e f g h i j k l m n o p q r s t u v w x y z".split(' ').collect();
+    for reverse in [false, true] {
+        let store = store(&keys);
+        let txn = begin(store.clone(), None);
+        while let Some((key, _)) = txn.scan(Interval::all(), reverse, 1).await.unwrap().pop() {
+            txn.delete(key);
+        }
+        assert_eq!(txn.written_keys(), keys.len());
+        assert!(store.0.lock().requested_rows <= 10 * keys.len() as u64);
+        txn.discard();
+        assert_eq!(txn.scan(Interval::all(), reverse, 0).await.unwrap().len(), keys.len());
+    }
+}
+
+#[tokio::test]
+async fn a_run_that_uses_none_of_its_reserved_keys_releases_them_before_its_commit() {
+    let store = store(&[]);
+    let work = async |txn: Transaction| {
+        if store.0.lock().commits.len() < 3 {
+            return append(txn).await.map(|()| store.put("log", "new"));
+        }
+        txn.increment("other", 1)
+    };
+    run(store.clone(), TransactionOptions::default(), &work).await.unwrap();
+    assert_eq!(store.0.lock().reserved_after, [3, 3]);
 }
 
 #[tokio::test]

@@ -114,7 +114,21 @@ impl TxnUpdate {
 
     /// Adds `by` to a counter. It has no limit on the sum's size, which would make the fingerprint depend on settings.
     pub fn increment(by: i64) -> Self {
-        Self::Atomic(Box::new(AtomicOp::new(Change::Increment(by), Bytes::new())))
+        Self::increment_ttl(by, None)
+    }
+
+    /// Like [`TxnUpdate::increment`]. If the commit creates the counter, it expires `ttl_ms` later.
+    pub fn increment_ttl(by: i64, ttl_ms: Option<u64>) -> Self {
+        Self::Atomic(Box::new(AtomicOp { ttl_ms, ..AtomicOp::new(Change::Increment(by), Bytes::new()) }))
+    }
+
+    /// The time to live of a put, or of the counter that an increment creates.
+    pub fn ttl_ms(&self) -> Option<u64> {
+        match self {
+            TxnUpdate::Put { ttl_ms, .. } => *ttl_ms,
+            TxnUpdate::Atomic(op) => op.ttl_ms,
+            TxnUpdate::PutUntil { .. } | TxnUpdate::Delete => None,
+        }
     }
 
     /// The amount, if this is an increment.

@@ -1,4 +1,4 @@
-//! Sends a starved transaction's reservation to the leaders of its keys.
+//! Sends a starved transaction's reservation to the leaders of its keys, and waits for those of other transactions.
 
 use std::time::Instant;
 
@@ -12,6 +12,15 @@ use futures::future::{BoxFuture, join_all};
 use crate::coordinator::Coordinator;
 use crate::keyspace::Layout;
 use crate::txn::plan::partition_reads;
+
+/// What a leader does with a [`Reservation`].
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    /// Takes, renews or releases it.
+    Reserve,
+    /// Only waits for the other reservations of its keys.
+    Outwait,
+}
 
 impl Coordinator {
     /// Takes a reservation in every group that owns some of its keys, or releases it if the lease is zero. Returns
@@ -42,7 +51,8 @@ impl Coordinator {
         let keys = ReadSet { keys: Vec::new(), intervals: reservation.intervals().to_vec() };
         let mut calls = Vec::new();
         for (group, part) in partition_reads(routes, &keys) {
-            calls.push(self.reserve_group(group, share(reservation, part.intervals), routes.version(), deadline));
+            let share = share(reservation, part.intervals);
+            calls.push(self.send_reservation(group, Action::Reserve, share, routes.version(), deadline));
         }
         if reservation.lease().is_zero() {
             return join_all(calls).await.into_iter().collect();
@@ -55,24 +65,31 @@ impl Coordinator {
     }
 
     /// Tries each member once, starting with the believed leader. A follower forwards the request.
-    async fn reserve_group(
+    pub(super) async fn send_reservation(
         &self,
         group: GroupId,
+        action: Action,
         reservation: Reservation,
         version: CatalogVersion,
         deadline: Instant,
     ) -> Result<(), Error> {
         let dispatcher = self.dispatcher();
         if let Some(local) = dispatcher.directory().running(group).filter(|local| local.is_leader()) {
-            return local.serve_reservation(reservation, Some(version), deadline).await;
+            return match action {
+                Action::Reserve => local.serve_reservation(reservation, Some(version), deadline).await,
+                Action::Outwait => local.outwait_reservations(reservation, Some(version), deadline).await,
+            };
         }
-        let request = v1::GroupRequest {
+        let mut request = v1::GroupRequest {
             group_id: group.0,
             observed_version: version.0,
             pass_on: true,
-            reserve: Some(encode_reservation(&reservation)),
             ..v1::GroupRequest::default()
         };
+        match action {
+            Action::Reserve => request.reserve = Some(encode_reservation(&reservation)),
+            Action::Outwait => request.outwait = Some(encode_reservation(&reservation)),
+        }
         let (peers, leader) = (dispatcher.peers(), dispatcher.believed_leader(group));
         let mut members = dispatcher.directory().members(group).to_vec();
         members.retain(|node| peers.is_connected(*node));

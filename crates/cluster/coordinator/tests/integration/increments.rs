@@ -1,7 +1,8 @@
 //! Increments within transactions. The keys below `m` are in one group, and the rest in the other.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use drover_catalog::features;
 use drover_types::{
@@ -128,4 +129,69 @@ async fn a_duplicate_prepare_reports_the_expiry_of_the_locked_sum() {
     fixture.clock.advance(Duration::from_millis(51));
     assert!(first.is_some());
     assert_eq!(expiry().await, first);
+}
+
+fn add_ttl(key: &'static str, ttl_ms: u64) -> Mutation {
+    Mutation { key: key.into(), update: TxnUpdate::increment_ttl(1, Some(ttl_ms)) }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_increment_with_a_ttl_waits_for_its_cluster_version() {
+    let fixture = upgraded().await.with_catalog().await;
+    let error = fixture.commit(request(1, fixture.now().await, vec![add_ttl("a", 50)], &[])).await.unwrap_err();
+    assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
+    assert!(error.message.contains("cluster version 0.9"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_counter_gets_the_ttl_of_an_increment() {
+    for other in ["c", "z"] {
+        let fixture = Fixture::new().await;
+        fixture.coordinator.note_cluster_version(features::TXN_INCREMENT_TTLS);
+        fixture.put("b", "10").await.unwrap();
+        let increment = async |id, ttl_ms| {
+            let writes = vec![set(other, ""), add_ttl("a", ttl_ms), add_ttl("b", ttl_ms)];
+            fixture.commit(request(id, fixture.now().await, writes, &[])).await
+        };
+        increment(1, 50).await.unwrap();
+        assert_eq!(fixture.coordinator_value("a", increment(2, 5_000).await.unwrap()).await.unwrap(), "2");
+        fixture.clock.advance(Duration::from_millis(51));
+        assert_eq!(fixture.coordinator_value("a", fixture.now().await).await, None);
+        assert_eq!(fixture.coordinator_value("b", fixture.now().await).await.unwrap(), "12");
+        assert_eq!(increment(3, u64::MAX).await.unwrap_err().reason, Reason::InvalidArgument);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_that_wait_for_a_locked_row_do_not_hold_up_their_counter() {
+    // The counter is in the row's group or the other, before or after the row, and the row is written or read.
+    for (counter, reads_row) in [("a", false), ("z", false), ("z", true)] {
+        let fixture = upgraded().await;
+        let start_ts = fixture.now().await;
+        let holder_ts = fixture.now().await;
+        let holder = fixture.prepare(1, holder_ts, &["b"]).await;
+        let mut waiters = Vec::new();
+        for (id, own) in [(2, "x"), (3, "y")] {
+            let commit = match reads_row {
+                true => request(id, start_ts, vec![set(own, ""), add(counter, 1)], &["b"]),
+                false => request(id, start_ts, vec![set(own, ""), add(counter, 1), set("b", "blind")], &[]),
+            };
+            let coordinator = Arc::clone(&fixture.coordinator);
+            let deadline = Instant::now() + Duration::from_secs(600);
+            waiters.push(tokio::spawn(async move { coordinator.commit(commit, deadline).await }));
+            fixture.outcome(id, own).await;
+        }
+        for id in 4..8 {
+            let writes = vec![set("c", ""), set("w", ""), add(counter, 1)];
+            fixture.commit(request(id, fixture.now().await, writes, &[])).await.unwrap();
+        }
+        assert!(waiters.iter().all(|waiter| !waiter.is_finished()));
+
+        fixture.decide(holder, holder_ts, &["b"], fixture.now().await).await;
+        for result in join_all(waiters).await {
+            assert_eq!(result.unwrap().err().map(|error| error.reason), reads_row.then_some(Reason::TxnConflict));
+        }
+        let count = if reads_row { "4" } else { "6" };
+        assert_eq!(fixture.coordinator_value(counter, fixture.now().await).await.unwrap(), count);
+    }
 }

@@ -15,6 +15,7 @@ mod newer_routes;
 mod not_after;
 mod oracle;
 mod parking;
+mod reserved;
 mod settle;
 mod support;
 mod txn;

@@ -35,15 +35,19 @@ impl OpenTransaction {
 
     /// The number of keys that it has written.
     pub fn writes(&self) -> usize {
-        self.txn.contents().writes.len() + self.txn.increments().len()
+        self.txn.written_keys()
     }
 
     /// Prints the transaction's writes and reads so far.
     pub fn show(&self, as_json: bool, notation: Notation, output: &mut Output) -> std::io::Result<()> {
         let (id, contents, age) = (self.txn.id(), self.txn.contents(), self.since.elapsed());
         let increments = self.txn.increments();
+        let ttl_ms = |key: &Bytes| crate::cli::kv::ttl_ms(self.txn.buffered_ttl(key));
         if as_json {
-            let increment = |(key, by): &(Bytes, i64)| extend(notation.entry_json(key, None), json!({ "by": by }));
+            let increment = |(key, by): &(Bytes, i64)| {
+                let fields = ttl_ms(key).map_or(json!({ "by": by }), |ms| json!({ "by": by, "ttl_ms": ms }));
+                extend(notation.entry_json(key, None), fields)
+            };
             let mut object = contents_json(notation, id, self.read_only, &contents, age);
             object["increments"] = increments.iter().map(increment).collect();
             return output.json(&object);
@@ -52,7 +56,10 @@ impl OpenTransaction {
         if !increments.is_empty() {
             output.line(&count(increments.len(), "increment", "increments"))?;
         }
-        increments.iter().try_for_each(|(key, by)| output.line(&format!("  increment {} {by}", word(notation, key))))
+        increments.iter().try_for_each(|(key, by)| {
+            let ttl = ttl_ms(key).map_or(String::new(), |ms| format!(" --ttl {ms}ms"));
+            output.line(&format!("  increment {} {by}{ttl}", word(notation, key)))
+        })
     }
 }
 

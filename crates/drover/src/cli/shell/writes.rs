@@ -39,9 +39,10 @@ impl Session {
         let Some(open) = self.open.as_ref().filter(|open| !open.read_only && words[0] == "kv") else { return Ok(None) };
         let notation = self.global.notation();
         match Kv::try_parse_from(words).map(|kv| kv.command) {
-            Ok(kv::Command::Increment { key, args }) if args.ttl.is_none() => {
-                open.txn.increment(notation.parse_key(&key)?, args.by)?;
-            }
+            Ok(kv::Command::Increment { key, args }) => match args.ttl {
+                None => open.txn.increment(notation.parse_key(&key)?, args.by)?,
+                Some(ttl) => open.txn.increment_ttl(notation.parse_key(&key)?, args.by, ttl)?,
+            },
             Ok(kv::Command::DeleteRange(args)) if !args.dry_run => {
                 self.interrupts.read(open.txn.delete_range(args.interval(notation)?)).await?;
             }

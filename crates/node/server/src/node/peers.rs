@@ -157,6 +157,14 @@ impl NodeService for PeerService {
             };
             return encode_group_response(Box::pin(reserved).await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
         }
+        if let Some(wanted) = request.outwait {
+            let deadline = Instant::now() + Duration::from_millis(u64::from(request.timeout_ms));
+            let ended = async {
+                let group = self.directory.serving(GroupId(request.group_id))?;
+                group.outwait_reservations(decode_reservation(wanted)?, Some(observed), deadline).await
+            };
+            return encode_group_response(Box::pin(ended).await.map(|()| GroupReply::Read(ReadReply::Refreshed)));
+        }
         // Polls follow each other without a pause, so the drain cannot wait for them.
         let is_poll = matches!(request.body, Some(v1::group_request::Body::WatchPoll(_)));
         let sender = request.sender;

@@ -217,7 +217,7 @@ impl Work<'_, '_> {
         let TxnUpdate::Atomic(op) = update else { return Ok(None) };
         let current = conditions::live(self.newest(owned, key)?, self.now);
         if let Some(by) = update.increments_by() {
-            return Ok(Some(stored(&atomic::sum(key, current, by)?, self.now)));
+            return Ok(Some(stored(&atomic::sum(key, current, by, op.ttl_ms)?, self.now)));
         }
         match atomic::evaluate(op, current.as_ref()) {
             Ok((value, _)) => Ok(Some(Stored::Put { value, expire_at: None })),
@@ -309,7 +309,8 @@ impl Work<'_, '_> {
                 (_, Some(_), Some(own)) => own.update,
                 (_, Some(_), None) if is_repeated => continue,
                 (_, Some(by), None) => {
-                    atomic::sum(&mutation.key, conditions::live(self.newest(owned, &mutation.key)?, self.now), by)?
+                    let current = conditions::live(self.newest(owned, &mutation.key)?, self.now);
+                    atomic::sum(&mutation.key, current, by, mutation.update.ttl_ms())?
                 }
                 // A lock cannot hold another atomic operation, and no coordinator prepares one.
                 (TxnUpdate::Atomic(_), None, _) => {

@@ -227,7 +227,9 @@ impl CommitAttempt<'_> {
                 self.release_locks(plan).await;
                 return match ended {
                     Ended::Failed(error) => self.end(error, unknown, plan).await,
-                    Ended::Committed(_) | Ended::Again | Ended::Fenced | Ended::Blocked(_) => Err(ended),
+                    Ended::Committed(_) | Ended::Again | Ended::Fenced | Ended::Blocked(_) | Ended::Reserved { .. } => {
+                        Err(ended)
+                    }
                 };
             }
         };
@@ -237,8 +239,17 @@ impl CommitAttempt<'_> {
             let (origin, not_after, is_chunked) = (self.origin.clone(), self.not_after, self.is_chunked);
             tokio::spawn(async move {
                 let (coordinator, request) = (&coordinator, &request);
-                let this =
-                    CommitAttempt { coordinator, request, origin, txn, fingerprint, not_after, is_chunked, deadline };
+                let this = CommitAttempt {
+                    coordinator,
+                    request,
+                    origin,
+                    txn,
+                    fingerprint,
+                    not_after,
+                    is_chunked,
+                    blocked: 0,
+                    deadline,
+                };
                 drop(this.decide(commit_ts, prepared_by).await);
             });
             return Ok(commit_ts);

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use drover_catalog::RouteMap;
+use drover_catalog::{RouteMap, features};
 use drover_types::{Error, KeyspaceId, Mutation, Reason, Timestamp};
 
 use super::CommitAttempt;
@@ -18,16 +18,26 @@ pub(super) fn counters(mutations: &[Mutation]) -> impl Iterator<Item = &Bytes> {
 
 impl Coordinator {
     /// Refuses an increment while a replica may run a release that applies it differently.
-    pub(super) async fn check_increments_allowed(&self, deadline: Instant) -> Result<(), Error> {
+    pub(super) async fn check_increment(&self, ttl_ms: Option<u64>, deadline: Instant) -> Result<(), Error> {
+        self.check_ttl_ms(ttl_ms)?;
+        let (feature, what) = match ttl_ms {
+            None => (features::BLIND_PREPARES, "an increment"),
+            Some(_) => (features::TXN_INCREMENT_TTLS, "an increment with a TTL"),
+        };
         // A node that has just started, or whose cluster has just been upgraded, may not have read the version yet.
-        if !self.has_blind_prepares()
+        if !self.has_feature(feature)
             && let Some(version) = Box::pin(self.read_meta(deadline)).await?.and_then(|meta| meta.cluster_version)
         {
             self.note_cluster_version(version);
         }
-        let message = "an increment in a transaction needs cluster version 0.8; nothing was changed; finish the \
-                       upgrade (see `drover compat show`), or read and put the key";
-        if self.has_blind_prepares() { Ok(()) } else { Err(Error::definite(Reason::FailedPrecondition, message)) }
+        if self.has_feature(feature) {
+            return Ok(());
+        }
+        let message = format!(
+            "{what} in a transaction needs cluster version {feature}; nothing was changed; finish the upgrade (see \
+             `drover compat show`), or read and put the key"
+        );
+        Err(Error::definite(Reason::FailedPrecondition, message))
     }
 
     /// Copies the counters that an adoption has not reached yet. Apply would count them as zero otherwise.

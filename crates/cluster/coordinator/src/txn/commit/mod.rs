@@ -23,6 +23,7 @@ mod decide;
 mod increments;
 mod prepare;
 mod refresh;
+mod reserved;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,6 +44,7 @@ use rand::RngExt;
 
 use self::blind::Turns;
 use self::increments::counters;
+use self::reserved::MAX_RESERVATION_WAITS;
 use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
 use crate::keyspace::{Layout, Sender, StoredCommit, with_user_keys};
@@ -101,8 +103,11 @@ enum Ended {
     Again,
     /// A written range is fenced. The attempt gives up any locks that the fence would wait for.
     Fenced,
-    /// The lock in this error blocks a blind write. The attempt gives up its locks, and the next begins once that is gone.
+    /// The lock in this error blocks a blind write or the refresh. The attempt gives up its locks, and the next begins once
+    /// that is gone.
     Blocked(Error),
+    /// Another transaction has reserved this blind key. The commit either waits as for a lock, or fails with `conflict`.
+    Reserved { key: Bytes, conflict: Error },
 }
 
 impl From<Error> for Ended {
@@ -134,6 +139,8 @@ struct CommitAttempt<'a> {
     /// The highest commit timestamp allowed.
     not_after: Option<Timestamp>,
     is_chunked: bool,
+    /// How many earlier attempts ended as [`Ended::Blocked`].
+    blocked: u32,
     deadline: Instant,
 }
 
@@ -224,7 +231,7 @@ impl Coordinator {
             match mutation.update {
                 TxnUpdate::Put { ttl_ms, .. } => self.check_ttl_ms(ttl_ms)?,
                 TxnUpdate::Atomic(_) if mutation.update.increments_by().is_some() => {
-                    self.check_increments_allowed(deadline).await?
+                    self.check_increment(mutation.update.ttl_ms(), deadline).await?
                 }
                 TxnUpdate::Atomic(_) if !matches!(sender, Sender::Protocol { .. }) => {
                     let message = "only a protocol may commit an atomic operation; nothing was changed";
@@ -261,6 +268,8 @@ impl Coordinator {
         // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
         let mut locked_as = None;
         let mut turns = Turns::default();
+        let mut blocked = 0;
+        let mut reservation_waits = 0;
         loop {
             let (routes, stored) = self
                 .translate(((sender, keyspace), request), others, is_chunked, &mut park_state, &mut attempts, deadline)
@@ -284,8 +293,17 @@ impl Coordinator {
                 self.backlog.admit(&plan.written_groups())?;
             }
             let txn = TxnRef { id: request.id, attempt };
-            let this =
-                CommitAttempt { coordinator: self, request, origin, txn, fingerprint, not_after, is_chunked, deadline };
+            let this = CommitAttempt {
+                coordinator: self,
+                request,
+                origin,
+                txn,
+                fingerprint,
+                not_after,
+                is_chunked,
+                blocked,
+                deadline,
+            };
             let held = wake_reason == WakeReason::RoutesChanged
                 && this.keys_written().any(|key| is_fenced(routes.route_of(key)));
             let ended = match plan.single().filter(|_| !is_chunked) {
@@ -311,19 +329,37 @@ impl Coordinator {
                     this.commit_multi_group(&plan, first && request.number <= 1, attempts.is_unknown()).await
                 }
             };
+            turns.release(match &ended {
+                Err(Ended::Blocked(locked)) => locked.lock.as_ref().map(|lock| &lock.key),
+                _ => None,
+            });
+            let ended = match ended {
+                Err(Ended::Reserved { key, conflict }) => {
+                    reservation_waits += 1;
+                    attempts.note(conflict.clone());
+                    let may_wait = reservation_waits <= MAX_RESERVATION_WAITS;
+                    if may_wait && Box::pin(this.outwait_reservation(&plan, &key)).await.is_ok() {
+                        Err(Ended::Again)
+                    } else {
+                        Box::pin(this.end(conflict, attempts.is_unknown(), &plan)).await
+                    }
+                }
+                ended => ended,
+            };
             match ended {
                 Ok(commit_ts) => {
                     self.note_issued(commit_ts);
                     return Ok(commit_ts);
                 }
                 Err(Ended::Committed(commit_ts)) => return Ok(commit_ts),
-                Err(Ended::Failed(error)) => return Err(error),
+                Err(Ended::Failed(error) | Ended::Reserved { conflict: error, .. }) => return Err(error),
                 Err(Ended::Again) => {
                     if let Err(error) = self.newer_routes(plan.version, &mut backoff, &attempts, deadline).await {
                         return Err(if error.is_unknown() { this.unknown(error, &plan) } else { error });
                     }
                 }
                 Err(Ended::Blocked(locked)) => {
+                    blocked += 1;
                     attempts.note(locked.clone());
                     locked.lock.iter().for_each(|lock| turns.want(&lock.key));
                     if let Err(error) = Box::pin(self.outwait(&locked, &mut backoff, &attempts, deadline)).await {

@@ -7,11 +7,13 @@ use drover_guards::Moment;
 use drover_raftgroup::reached;
 use drover_types::{
     Certainty, Error, GroupId, LockInfo, Mutation, Outcome, Reason, Timestamp, TxnHeartbeat, TxnPrepare, TxnWrite,
+    WriteKind, WriteOp,
 };
-use drover_wire::GroupReply;
+use drover_wire::{GroupOp, GroupReply};
 
 use super::blind::LockWait;
 use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, split};
+use super::increments::counters;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
@@ -25,6 +27,11 @@ use crate::txn::resolve::Resolution;
 /// A dead coordinator's locks stall keys and watches for this long. The clients of other protocols give up sooner than
 /// Drover's: Patroni after 10 s.
 const PROTOCOL_LOCK_TTL_MS: u64 = 2_000;
+
+fn prepare_of(op: &GroupOp) -> Option<&TxnPrepare> {
+    let GroupOp::Write(WriteOp { kind: WriteKind::Txn(step), .. }) = op else { return None };
+    if let TxnWrite::Prepare(prepare) = step.as_ref() { Some(prepare) } else { None }
+}
 
 impl CommitAttempt<'_> {
     /// Locks all written keys and returns the earliest expiry among their current values, if any. Except on the very
@@ -46,6 +53,9 @@ impl CommitAttempt<'_> {
                 (Err(Ended::Committed(at)), _) | (_, Err(Ended::Committed(at))) => Err(Ended::Committed(at)),
                 (Err(Ended::Failed(error)), _) | (_, Err(Ended::Failed(error))) => Err(Ended::Failed(error)),
                 (Err(Ended::Fenced), _) | (_, Err(Ended::Fenced)) => Err(Ended::Fenced),
+                (Err(reserved @ Ended::Reserved { .. }), _) | (_, Err(reserved @ Ended::Reserved { .. })) => {
+                    Err(reserved)
+                }
                 (Err(Ended::Blocked(error)), _) | (_, Err(Ended::Blocked(error))) => Err(Ended::Blocked(error)),
                 (Err(Ended::Again), _) | (_, Err(Ended::Again)) => Err(Ended::Again),
                 (Ok(a), Ok(b)) => Ok(a.into_iter().chain(b).min()),
@@ -103,7 +113,9 @@ impl CommitAttempt<'_> {
         reached(crash.point(Moment::Unsent)).await;
         let op = self.write(plan, step);
         let mut attempts = Attempts::default();
-        let repeat = if alone { Repeat::Locking } else { Repeat::Holder };
+        // The turn on a counter must not wait for a fence either.
+        let may_park = alone && counters(&self.request.mutations).next().is_none();
+        let repeat = if may_park { Repeat::Locking } else { Repeat::Holder };
         let (mut park_state, mut lock_wait) = (ParkState::default(), LockWait::default());
         let answer = loop {
             let routes = self.coordinator.routes().current();
@@ -144,7 +156,11 @@ impl CommitAttempt<'_> {
                 Err(Error::definite(Reason::Timeout, message).into())
             }
             Err(CallError::Failed(error) | CallError::Fenced(error)) => {
-                Err(error.with_certainty(Certainty::Definite).into())
+                let error = error.with_certainty(Certainty::Definite);
+                Err(match prepare_of(&op).and_then(|prepare| self.reserved_key(prepare, &error)) {
+                    Some(key) => Ended::Reserved { key, conflict: error },
+                    None => Ended::Failed(error),
+                })
             }
         }
     }

@@ -32,6 +32,7 @@ impl CommitAttempt<'_> {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn refresh_reads(&self, mut open: ReadSet, commit_ts: Timestamp) -> Result<(), Ended> {
         let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
+        let mut blocked_since = None;
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
             // The route keys may be outdated, and the newer version would hide that from the groups.
@@ -72,6 +73,11 @@ impl CommitAttempt<'_> {
             if let Some(error) = blocked {
                 // Compare ages before waiting: this attempt holds locks, and the other one may be waiting for them.
                 self.may_wait_for(&error)?;
+                let now = Instant::now();
+                let waited = now - *blocked_since.get_or_insert(now);
+                if self.brief_wait(&error).is_some_and(|limit| waited >= limit) {
+                    return Err(Ended::Blocked(error));
+                }
                 let until = self.deadline.min(Instant::now() + RESOLVE_TIMEOUT);
                 match self.coordinator.resolve_blocking_lock(&error, &mut backoff, until).await {
                     Ok(Resolution::Resolved(_)) => {}
