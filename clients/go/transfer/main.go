@@ -29,7 +29,8 @@ func transfer(node string, from, to []byte, last *pb.RunResponse) error {
 	stream, err := client.Run(ctx)
 	call := func(request *pb.RunRequest) bool {
 		if err == nil {
-			stream.Send(request) // If this fails, RecvMsg returns the reason.
+			request.Token = append([]byte{}, last.Token...) // Not nil, so that even an empty token is sent.
+			stream.Send(request)                            // If this fails, RecvMsg returns the reason.
 			err = stream.RecvMsg(last)
 		}
 		return err == nil

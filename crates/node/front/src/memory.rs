@@ -40,7 +40,7 @@ impl Memory {
     /// # Errors
     /// `OVERLOADED` if the message does not fit now.
     pub fn receive(&self, bytes: usize) -> Result<Received, Error> {
-        self.received(self.requests().try_charge(bytes))
+        self.received(self.evicting(|| self.requests().try_charge(bytes)))
     }
 
     /// Like [`Memory::receive`], but waits for memory. The `buffered` bytes that the transport may take in meanwhile are
@@ -49,11 +49,40 @@ impl Memory {
     /// # Errors
     /// `OVERLOADED` if too many messages wait already.
     pub async fn receive_or_wait(&self, bytes: usize, buffered: usize) -> Result<Received, Error> {
-        if let Some(charge) = self.requests().try_charge(bytes) {
+        if let Some(charge) = self.evicting(|| self.requests().try_charge(bytes)) {
             return self.received(Some(charge));
         }
         let _buffered = self.backlog().try_charge(buffered).ok_or_else(|| self.requests().refuse())?;
         self.received(Box::pin(self.requests().charge(bytes)).await)
+    }
+
+    /// Charges a request without a wait, and ends idle streams for as long as `try_charge` fails.
+    fn evicting(&self, try_charge: impl Fn() -> Option<Charge>) -> Option<Charge> {
+        loop {
+            let charge = try_charge();
+            if charge.is_some() || !self.ingress().budget().idle.evict_largest() {
+                return charge;
+            }
+        }
+    }
+
+    /// Awaits an idle `client`, and meanwhile lets other requests take the `charges` of its stream, which amount to
+    /// `bytes`. Returns `None` if they did, and the stream must then end.
+    pub async fn while_idle<T>(
+        &self,
+        charges: &mut Vec<Received>,
+        bytes: usize,
+        client: impl Future<Output = T>,
+    ) -> Option<T> {
+        let holders = &self.ingress().budget().idle;
+        let idle = holders.add(std::mem::take(charges), bytes);
+        // The requests that wait already have found no holder to evict.
+        if self.requests().waiting() > 0 {
+            holders.evict_largest();
+        }
+        let done = idle.evicted.run_until_cancelled(client).await?;
+        *charges = idle.resume()?;
+        Some(done)
     }
 
     fn received(&self, charge: Option<Charge>) -> Result<Received, Error> {
@@ -72,7 +101,7 @@ impl Memory {
             return Ok(received);
         }
         let pool = self.requests();
-        let charge = pool.try_charge_more(&received.message, bytes).ok_or_else(|| pool.refuse())?;
+        let charge = self.evicting(|| pool.try_charge_more(&received.message, bytes)).ok_or_else(|| pool.refuse())?;
         Ok(Received { items: Some(Arc::new(charge)), ..received })
     }
 
@@ -99,7 +128,12 @@ impl Memory {
     /// `OVERLOADED` otherwise.
     pub fn admit_queued(&self) -> Result<(), Error> {
         let pool = self.requests();
-        if pool.used_bytes() > pool.capacity() / 3 * 2 { Err(pool.refuse()) } else { Ok(()) }
+        while pool.used_bytes() > pool.capacity() / 3 * 2 {
+            if !self.ingress().budget().idle.evict_largest() {
+                return Err(pool.refuse());
+            }
+        }
+        Ok(())
     }
 
     fn are_responses_overdrawn(&self) -> bool {
@@ -153,8 +187,51 @@ impl Memory {
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
+    use std::task::Poll;
+
+    use futures::poll;
+    use tokio::sync::oneshot;
+
     use super::*;
     use crate::Authority;
+
+    const MIB: usize = 1 << 20;
+
+    /// Has 8 MiB for requests, of which 6 MiB are for large ones.
+    fn memory() -> Memory {
+        Memory::new(Ingress::new(Arc::default(), Authority::new(true), 32 * MIB), None)
+    }
+
+    #[tokio::test]
+    async fn a_request_that_does_not_fit_ends_only_the_largest_idle_stream() {
+        let needs: [fn(&Memory) -> bool; 2] = [|all| all.admit_queued().is_ok(), |all| all.receive(MIB).is_ok()];
+        for is_admitted in needs {
+            let memory = memory();
+            let mut small = vec![memory.receive(MIB).unwrap()];
+            let mut large = vec![memory.receive(5 * MIB).unwrap()];
+            assert!(!is_admitted(&memory));
+            let (wake, woken) = oneshot::channel();
+            let mut survivor = Box::pin(memory.while_idle(&mut small, MIB, woken));
+            let mut victim = Box::pin(memory.while_idle(&mut large, 5 * MIB, pending::<()>()));
+            assert!(poll!(&mut survivor).is_pending() && poll!(&mut victim).is_pending());
+            assert!(is_admitted(&memory));
+            assert_eq!(poll!(victim), Poll::Ready(None));
+            wake.send(()).unwrap();
+            assert_eq!(survivor.await, Some(Ok(())));
+            assert_eq!((small.len(), memory.requests().used_bytes()), (1, MIB));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_becomes_idle_ends_if_a_request_waits_already() {
+        let memory = memory();
+        let mut charges = vec![memory.receive(6 * MIB).unwrap()];
+        let mut waiting = Box::pin(memory.receive_or_wait(MIB, 1));
+        assert!(poll!(&mut waiting).is_pending());
+        assert_eq!(poll!(Box::pin(memory.while_idle(&mut charges, 6 * MIB, pending::<()>()))), Poll::Ready(None));
+        assert!(waiting.await.is_ok());
+    }
 
     #[test]
     fn the_items_of_a_request_are_charged_once_and_keep_other_large_requests_out() {

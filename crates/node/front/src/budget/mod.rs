@@ -13,6 +13,7 @@
 //! - Small messages never wait behind large ones.
 //! - The result of a write that took effect is never discarded or delayed.
 
+mod idle;
 mod pool;
 mod reservation;
 
@@ -23,6 +24,8 @@ pub use pool::{Charge, Pool, SMALL_BYTES};
 pub use reservation::{Reservation, signature};
 use tokio::sync::Semaphore;
 
+use self::idle::IdleHolders;
+
 /// One client connection may hold this fraction of the response pool, so that a slow reader delays only itself.
 const CONNECTION_SHARE: usize = 4;
 
@@ -30,6 +33,8 @@ const CONNECTION_SHARE: usize = 4;
 pub struct Budget {
     /// Client requests, from their first byte until they have run.
     pub(crate) requests: Pool,
+    /// The charges on `requests` that other requests may take back.
+    pub(crate) idle: IdleHolders,
     /// The flow control windows of sessions that wait for `requests`, and the input of Redis connections.
     pub(crate) backlog: Pool,
     /// Responses to clients, until they are written to the socket.
@@ -47,6 +52,7 @@ impl Budget {
     pub(crate) fn new(bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             requests: Pool::new(bytes / 4),
+            idle: IdleHolders::default(),
             backlog: Pool::new(bytes / 8),
             responses: Pool::new(bytes / 4),
             peer_requests: Pool::new(bytes / 4),

@@ -49,7 +49,9 @@ impl DirectCall<'_> {
     }
 
     pub(super) fn transaction(self) -> Response<Outbound> {
-        let responses = transactions::run(self.session.clone(), self.messages.into_stream(), self.timeout);
+        let slow_client_timeout = self.connection.server.http.slow_client_timeout;
+        let responses =
+            transactions::run(self.session.clone(), self.messages.into_stream(), self.timeout, slow_client_timeout);
         outbound::streamed(self.connection, responses)
     }
 

@@ -98,6 +98,7 @@ pub fn start(
     // Older clients support only v1alpha reflection.
     let (reflection, reflection_alpha) =
         (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
+    let transactions = TransactionsService { slow_client_timeout: config.server.slow_client_timeout };
     let routes = Routes::new(kv)
         .add_service(AuthServer::new(AuthService(Arc::clone(&front), Arc::clone(ingress.authority()))))
         .add_service(ActivityServer::new(ActivityService))
@@ -110,7 +111,7 @@ pub fn start(
         .add_service(compat)
         .add_service(txn)
         .add_service(reservations)
-        .add_service(TransactionsServer::new(TransactionsService).max_decoding_message_size(message_bytes))
+        .add_service(TransactionsServer::new(transactions).max_decoding_message_size(message_bytes))
         .add_service(FeedsServer::new(FeedsService::new(config, Arc::clone(&front))))
         .add_service(HistoryServer::new(HistoryService(Arc::clone(&front), config.cluster.id)))
         .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))

@@ -69,7 +69,8 @@ pub struct HttpSettings {
     /// Whether responses are read ahead into the memory pool for requests, as S3's downloads are. A slow reader is then
     /// disconnected if either pool is exhausted.
     pub reads_ahead: bool,
-    pub(super) slow_client_timeout: Duration,
+    /// The value of `server.slow_client_timeout_ms`.
+    pub slow_client_timeout: Duration,
     pub(super) stream_window_bytes: usize,
     pub(super) streams: StreamLimits,
     pub(super) round_frames: usize,

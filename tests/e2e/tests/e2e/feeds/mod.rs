@@ -222,9 +222,12 @@ async fn a_transaction_applies_a_batch_once_whoever_takes_over() {
     let mut runs = v1::transactions_client::TransactionsClient::connect(address).await.unwrap();
     let write = Step::Write(v1::RunWrite { mutations: commit.mutations });
     let steps = [write, Step::FeedAck(token.clone().into()), Step::Commit(v1::Unit {})];
-    let requests = steps.map(|step| v1::RunRequest { step: Some(step), keyspace_id, ..Default::default() });
-    let mut responses = runs.run(futures::stream::iter(requests)).await.unwrap().into_inner();
-    while responses.message().await.unwrap().is_some() {}
+    let (requests, outgoing) = futures::channel::mpsc::unbounded();
+    let mut responses = runs.run(outgoing).await.unwrap().into_inner();
+    for step in steps {
+        requests.unbounded_send(v1::RunRequest { step: Some(step), keyspace_id, ..Default::default() }).unwrap();
+        responses.message().await.unwrap().unwrap();
+    }
     assert_eq!(detail(apply(&index, "twice", &token).await), Detail::FeedAcknowledged);
 
     // Without writes, a commit may be repeated.

@@ -1,5 +1,6 @@
 //! Performs the requests of one `Run` stream on the transaction of the current run.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,13 @@ use drover_types::{Error, Interval, KeyspaceId, Limits, Mutation, Reason, TxnUpd
 use drover_wire::proto::v1::run_request::Step;
 use drover_wire::proto::v1::{self, run_scan};
 use drover_wire::{WireError, decode_key_range, decode_mutation, encode_key_range, status_to_error};
-use futures::StreamExt;
+use futures::stream::Peekable;
+use futures::{FutureExt, StreamExt};
 use prost::Message;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, timeout_at};
 
+use super::kept::Kept;
 use super::token::RunToken;
 use super::{Outgoing, Requests};
 use crate::services::unread;
@@ -24,38 +27,42 @@ use crate::services::unread;
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
 /// A scan stops at this size, so that its response fits gRPC's default limit of 4 MiB unless one row is large.
 const SCAN_BYTES: usize = 1 << 20;
-/// The memory of a key in the read set or the buffer, besides its bytes.
-const KEY_BYTES: usize = 256;
+/// How long the node withholds a new token from a client that does not return tokens. A commit that was sent
+/// together with the write arrives within this time.
+const TOKEN_DELAY: Duration = Duration::from_millis(5);
 
 struct Dialog<'a> {
     session: &'a Session,
-    requests: Requests,
+    requests: Peekable<Requests>,
     responses: &'a mpsc::Sender<Outgoing>,
     due: Instant,
     keyspace: KeyspaceId,
     limits: Limits,
     /// The first request, until the first run has taken it.
     first: Option<v1::RunRequest>,
-    /// What the current run holds.
-    kept: Kept,
+    kept: Kept<'a>,
     /// The failure of a request, which ends the stream even if the runner would run again.
     failure: Option<Error>,
 }
 
+/// What the order of requests shows about a client that does not return tokens.
 #[derive(Default)]
-struct Kept {
-    charges: Vec<Received>,
-    keys: usize,
-    bytes: usize,
+struct Arrivals {
+    /// The last token whose response the client has waited for.
+    awaited: Bytes,
+    /// Whether the next request arrived before the last response left.
+    is_ahead: bool,
 }
 
 /// Runs the transaction, and returns the response that reports its commit.
 pub(super) async fn serve(
     session: &Session,
-    mut requests: Requests,
+    requests: Requests,
     responses: &mpsc::Sender<Outgoing>,
     timeout: Option<Duration>,
+    slow_client_timeout: Duration,
 ) -> Result<v1::RunResponse, Error> {
+    let mut requests = requests.peekable();
     let latest = Instant::now() + timeout.unwrap_or(MAX_TIMEOUT).min(MAX_TIMEOUT);
     let first = receive(session, &mut requests, latest).await?;
     let requested = (first.timeout_ms != 0).then(|| Duration::from_millis(first.timeout_ms.into()));
@@ -63,8 +70,9 @@ pub(super) async fn serve(
     let keyspace = KeyspaceId(first.keyspace_id);
     let backend = session.backend(keyspace, requested.or(timeout).map(|timeout| timeout.min(left)))?;
     let (due, limits, first) = (Instant::now() + backend.timeout(), session.limits()?, Some(first));
-    let (kept, failure) = Default::default();
-    let dialog = &Mutex::new(Dialog { session, requests, responses, due, keyspace, limits, first, kept, failure });
+    let kept = Kept::new(session.memory(), limits, slow_client_timeout);
+    let dialog =
+        &Mutex::new(Dialog { session, requests, responses, due, keyspace, limits, first, kept, failure: None });
     let work = |txn| {
         let backend = Arc::clone(&backend);
         async move {
@@ -78,7 +86,7 @@ pub(super) async fn serve(
     Ok(v1::RunResponse { commit_ts, ..describe(&txn, keyspace) })
 }
 
-async fn receive(session: &Session, requests: &mut Requests, due: Instant) -> Result<v1::RunRequest, Error> {
+async fn receive(session: &Session, requests: &mut Peekable<Requests>, due: Instant) -> Result<v1::RunRequest, Error> {
     let ended = |reason, why| Error::definite(reason, format!("{why} before the commit; nothing was changed"));
     tokio::select! {
         request = timeout_at(due, requests.next()) => match request {
@@ -98,13 +106,26 @@ fn describe(txn: &Transaction, keyspace: KeyspaceId) -> v1::RunResponse {
     v1::RunResponse { start_ts: start_ts.raw(), token: token.unwrap_or_default(), ..Default::default() }
 }
 
+/// Refuses a commit unless the client has the run's `token`. `Settle` would otherwise get an empty token after a lost
+/// connection, and deny a commit that has happened.
+fn check_has_token(token: &Bytes, returned: Option<&Bytes>, arrivals: &Arrivals) -> Result<(), Error> {
+    let has_token = returned.map_or(arrivals.awaited == *token && !arrivals.is_ahead, |returned| returned == token);
+    if has_token || token.is_empty() {
+        return Ok(());
+    }
+    let message = "the commit does not have the run's token, so its outcome could not be settled; nothing was changed; \
+                   wait for the response to the previous request, and send its token with the commit";
+    Err(Error::definite(Reason::InvalidArgument, message))
+}
+
 impl Dialog<'_> {
     /// Performs requests until one asks to commit.
     async fn run(&mut self, txn: &Transaction, backend: &dyn Backend) -> Result<(), Error> {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
-        self.kept = Kept::default();
+        self.kept.clear();
+        let mut arrivals = Arrivals::default();
         let mut must_start_over = self.first.is_none();
         if must_start_over {
             self.send(v1::RunResponse { run_again: true, ..Default::default() }).await?;
@@ -112,7 +133,7 @@ impl Dialog<'_> {
         loop {
             let request = match self.first.take() {
                 Some(first) => first,
-                None => receive(self.session, &mut self.requests, self.due).await?,
+                None => self.kept.wait_for(receive(self.session, &mut self.requests, self.due)).await?,
             };
             let bytes = request.encoded_len();
             let (mut rows, mut rest, mut deleted) = (Vec::new(), None, 0);
@@ -122,7 +143,7 @@ impl Dialog<'_> {
                 Step::Write(write) => self.write(txn, write.mutations, bytes)?,
                 Step::DeleteRange(range) => deleted = self.delete_range(txn, decode_key_range(Some(range))?).await?,
                 Step::FeedAck(token) => {
-                    self.keep(1, bytes)?;
+                    self.kept.add(1, bytes)?;
                     // The run's token may contain this one, and must be one that `Settle` accepts.
                     Token::parse(&token, self.limits.key_bytes)?;
                     txn.ack_feed(token);
@@ -133,7 +154,9 @@ impl Dialog<'_> {
                                    nothing was changed";
                     return Err(Error::definite(Reason::InvalidArgument, message));
                 }
-                Step::Commit(_) => return Ok(()),
+                Step::Commit(_) => {
+                    return check_has_token(&describe(txn, self.keyspace).token, request.token.as_ref(), &arrivals);
+                }
             }
             must_start_over = false;
             // The token needs the snapshot, and so does the commit.
@@ -141,15 +164,41 @@ impl Dialog<'_> {
                 txn.start_at(backend.fresh_timestamp(self.due.saturating_duration_since(Instant::now())).await?);
             }
             let rest = rest.as_ref().map(encode_key_range);
-            self.send(v1::RunResponse { rows, rest, deleted, ..describe(txn, self.keyspace) }).await?;
+            let response = v1::RunResponse { rows, rest, deleted, ..describe(txn, self.keyspace) };
+            let _next = match request.token {
+                None if !response.token.is_empty() => self.look_ahead(&response.token, &mut arrivals).await?,
+                _ => None,
+            };
+            self.send(response).await?;
         }
+    }
+
+    /// Notes whether the next request has arrived before the response with `token`. If so, returns that request's charge.
+    async fn look_ahead(&mut self, token: &Bytes, arrivals: &mut Arrivals) -> Result<Option<Received>, Error> {
+        let next = Pin::new(&mut self.requests).peek();
+        let next = match arrivals.awaited == *token {
+            true => next.now_or_never(),
+            false => tokio::time::timeout(TOKEN_DELAY, next).await.ok(),
+        };
+        arrivals.is_ahead = next.is_some();
+        if !arrivals.is_ahead {
+            arrivals.awaited = token.clone();
+        }
+        let Some(Some(Ok(request))) = next else { return Ok(None) };
+        let items = match &request.step {
+            Some(Step::Get(get)) => get.keys.len(),
+            Some(Step::Write(write)) => write.mutations.len(),
+            _ => 0,
+        };
+        let memory = self.session.memory();
+        memory.receive_items(memory.receive(request.encoded_len())?, items).map(Some)
     }
 
     async fn get(&mut self, txn: &Transaction, get: v1::RunGet, bytes: usize) -> Result<Vec<v1::RunRow>, Error> {
         let values = if get.snapshot {
             txn.snapshot().batch_get(get.keys.clone()).await?
         } else {
-            self.keep(get.keys.len(), bytes)?;
+            self.kept.add(get.keys.len(), bytes)?;
             txn.batch_get(get.keys.clone()).await?
         };
         // The transaction's own writes can repeat in a response, without a read that would refuse its size.
@@ -173,16 +222,16 @@ impl Dialog<'_> {
             txn.snapshot().scan_part(interval, options).await?
         } else {
             // The read set also keeps the last row's key.
-            self.keep(1, bytes)?;
+            self.kept.add(1, bytes)?;
             let part = txn.scan_part(interval, options).await?;
-            self.keep(0, part.0.last().map_or(0, |(key, _)| key.len()))?;
+            self.kept.add(0, part.0.last().map_or(0, |(key, _)| key.len()))?;
             part
         };
         Ok((rows.into_iter().map(|(key, value)| v1::RunRow { key, value: Some(value) }).collect(), rest))
     }
 
     fn write(&mut self, txn: &Transaction, mutations: Vec<v1::Mutation>, bytes: usize) -> Result<(), Error> {
-        self.keep(mutations.len(), bytes)?;
+        self.kept.add(mutations.len(), bytes)?;
         for mutation in mutations {
             let Mutation { key, update } = decode_mutation(mutation)?;
             self.limits.check_key(&key)?;
@@ -191,7 +240,13 @@ impl Dialog<'_> {
                 TxnUpdate::Put { value, ttl_ms } => txn.write(key, Update::Put { value, ttl_ms }),
                 TxnUpdate::PutUntil { value, expire_at } => txn.put_until(key, value, expire_at),
                 TxnUpdate::Delete => txn.delete(key),
-                TxnUpdate::Atomic(_) => txn.increment(key, update.increments_by().expect("a client sends no other"))?,
+                TxnUpdate::Atomic(_) => {
+                    let by = update.increments_by().expect("a client sends no other");
+                    match update.ttl_ms() {
+                        None => txn.increment(key, by)?,
+                        Some(ttl_ms) => txn.increment_ttl(key, by, Duration::from_millis(ttl_ms))?,
+                    }
+                }
             }
         }
         Ok(())
@@ -205,34 +260,19 @@ impl Dialog<'_> {
             let bound_bytes = interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
             let rows;
             (rows, rest) = txn.scan_part(interval, options).await?;
-            self.keep(rows.len() + 1, bound_bytes + rows.iter().map(|(key, _)| key.len()).sum::<usize>())?;
+            self.kept.add(rows.len() + 1, bound_bytes + rows.iter().map(|(key, _)| key.len()).sum::<usize>())?;
             deleted += rows.len() as u64;
             rows.into_iter().for_each(|(key, _)| txn.delete(key));
         }
         Ok(deleted)
     }
 
-    /// Charges what the run holds until it ends. A key that is sent again counts again, because the buffer may keep
-    /// every request in memory. The commit checks the exact limits.
-    fn keep(&mut self, keys: usize, bytes: usize) -> Result<(), Error> {
-        let (kept, memory) = (&mut self.kept, self.session.memory());
-        (kept.keys, kept.bytes) = (kept.keys + keys, kept.bytes + bytes);
-        let (max_keys, max_bytes) = (self.limits.txn_mutations + self.limits.txn_reads, 2 * self.limits.batch_bytes);
-        if kept.keys > max_keys || kept.bytes > max_bytes {
-            let message = format!(
-                "the transaction's requests exceed {max_keys} keys or {max_bytes} bytes; nothing was changed; divide it"
-            );
-            return Err(Error::definite(Reason::BatchTooLarge, message));
-        }
-        memory.admit_queued()?;
-        kept.charges.push(memory.receive(bytes + keys.max(1) * KEY_BYTES)?);
-        Ok(())
-    }
-
     async fn send(&mut self, response: v1::RunResponse) -> Result<(), Error> {
         let charge = self.session.memory().charge_computed_response(response.encoded_len());
-        let sent = timeout_at(self.due, self.responses.send(Ok((response, vec![charge])))).await;
+        let sent = timeout_at(self.due, self.responses.send(Ok((response, vec![charge]))));
         let message = "the client did not read a response in time; nothing was changed";
-        sent.ok().and_then(Result::ok).ok_or_else(|| Error::definite(Reason::Timeout, message))
+        let sent =
+            async { sent.await.ok().and_then(Result::ok).ok_or_else(|| Error::definite(Reason::Timeout, message)) };
+        self.kept.wait_for(sent).await
     }
 }

@@ -1,9 +1,10 @@
 //! `drover.v1.Transactions`: runs a client's transaction on the node, with the runner that sessions share.
 //!
 //! `dialog` is the runner's work: it performs the client's requests until one asks to commit. `token` names a run, so
-//! that any node can settle it. The node keeps nothing once the stream has ended.
+//! that any node can settle it. `kept` accounts for a run's memory. The node keeps nothing once the stream has ended.
 
 mod dialog;
+mod kept;
 pub(super) mod token;
 
 use std::time::Duration;
@@ -26,13 +27,20 @@ type Requests = BoxStream<'static, Result<v1::RunRequest, Status>>;
 /// An outgoing message with the charges to keep until it is sent, or the final status.
 type Outgoing = Result<(v1::RunResponse, Vec<Charge>), Status>;
 
-pub(crate) struct TransactionsService;
+pub(crate) struct TransactionsService {
+    pub slow_client_timeout: Duration,
+}
 
 /// Serves `Run` in a task of its own, which releases a reservation even if the client has gone.
-pub(crate) fn run(session: Session, requests: Requests, timeout: Option<Duration>) -> BoxStream<'static, Outgoing> {
+pub(crate) fn run(
+    session: Session,
+    requests: Requests,
+    timeout: Option<Duration>,
+    slow_client_timeout: Duration,
+) -> BoxStream<'static, Outgoing> {
     let (responses, mut outgoing) = mpsc::channel(1);
     tokio::spawn(async move {
-        let last = dialog::serve(&session, requests, &responses, timeout).await;
+        let last = dialog::serve(&session, requests, &responses, timeout, slow_client_timeout).await;
         let _ = responses.send(last.map(|last| (last, Vec::new())).map_err(|error| error_to_status(&error))).await;
     });
     stream::poll_fn(move |cx| outgoing.poll_recv(cx)).boxed()
@@ -62,7 +70,8 @@ impl Transactions for TransactionsService {
 
     async fn run(&self, request: Request<Streaming<v1::RunRequest>>) -> Reply<Self::RunStream> {
         let (session, timeout) = (call::session_of(&request)?, grpc_timeout(request.metadata()));
-        respond(Ok(run(session, request.into_inner().boxed(), timeout).map_ok(|(response, _)| response).boxed()))
+        let responses = run(session, request.into_inner().boxed(), timeout, self.slow_client_timeout);
+        respond(Ok(responses.map_ok(|(response, _)| response).boxed()))
     }
 
     async fn settle(&self, request: Request<v1::SettleRunRequest>) -> Reply<v1::SettleRunResponse> {
