@@ -69,7 +69,7 @@ pub use inspect::Inspected;
 pub use links::require_hard_links;
 pub use lock::DirLock;
 pub use pending::Opened;
-pub use record::{Role, StartRecord};
+pub use record::{Role, StartRecord, Stated};
 pub use replicas::{RecordState, ReplicaRecord, ReplicaRecords};
 
 const IDENTITY: &str = "identity";

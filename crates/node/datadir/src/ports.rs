@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use drover_config::{Address, Config, KeyspaceName, KeyspaceSpec, PORTS, PortSpec};
 use serde::{Deserialize, Serialize};
 
+use crate::record::Stated;
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "toml::Table")]
 pub(crate) struct RecordedPorts {
@@ -28,9 +30,9 @@ impl RecordedPorts {
         }
     }
 
-    /// Fills in what `config` omits. A node that `has_addresses` gets no port back.
-    pub fn restore(mut self, config: &mut Config, has_addresses: bool) {
-        for port in PORTS.iter().filter(|_| !has_addresses) {
+    /// Fills in what `config` omits. Only a start that states changes gets its ports back.
+    pub fn restore(mut self, config: &mut Config, stated: Stated) {
+        for port in PORTS.iter().filter(|_| stated == Stated::Changes) {
             if (port.listen)(config).is_none() {
                 *(port.listen_mut)(config) = self.listens.remove(&field(port.setting));
                 let address = (port.advertise_mut)(config);

@@ -7,7 +7,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drover_config::{Address, Addresses, Config, HostNames, Memory, Remembered, TlsStage, TlsVersion, Zone};
+use drover_config::{
+    Address, Addresses, Config, HostNames, Memory, Remembered, TlsStage, TlsVersion, WithoutIds, Zone,
+};
 use serde::{Deserialize, Serialize};
 
 use super::DataDirError;
@@ -28,6 +30,28 @@ pub enum Role {
     Unconfirmed,
     /// A node of another cluster called an unconfirmed founder, which has probably lost its real directory.
     Disputed,
+}
+
+/// How much of the node's configuration a start states, and so how much it takes from the last one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stated {
+    /// Only changes, such as `--data` alone. The node keeps its addresses, its ports and `tls.insecure`.
+    Changes,
+    /// A file without the node's addresses. The node keeps those, but a port that the file omits closes.
+    File,
+    /// The node's addresses.
+    Addresses,
+}
+
+impl Stated {
+    /// Classifies a start.
+    pub fn by(given: &WithoutIds) -> Self {
+        match (&given.amends, given.has_addresses) {
+            (Some(_), _) => Self::Changes,
+            (None, false) => Self::File,
+            (None, true) => Self::Addresses,
+        }
+    }
 }
 
 /// What a restart needs besides the path of the directory.
@@ -92,25 +116,26 @@ impl StartRecord {
     }
 
     /// Fills in what `config` omits. The addresses depend on each other, so they are restored only together.
-    pub fn fill_in(self, config: &mut Config, has_addresses: bool) {
+    pub fn fill_in(self, config: &mut Config, stated: Stated) {
         if config.tls.certs_dir.is_none() {
             self.fill_in_tls_options(config);
         }
         let node = &mut config.node;
-        if !has_addresses {
+        if stated != Stated::Addresses {
             (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
             (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
             node.zone = node.zone.take().or(self.zone);
             node.memory = node.memory.or(self.memory);
         }
-        let has_any_address = has_addresses || config.ports().next().is_some();
+        // New addresses need `--insecure` again, and so does a file.
+        let keeps_insecure =
+            stated == Stated::Changes && config.ports().next().is_none() && !config.is_given("tls.insecure");
         let etcd = &mut config.etcd;
         etcd.timestamp_step = etcd.timestamp_step.or(self.etcd_timestamp_step);
         // Without its domain, a request to a virtual host would take the key's first folder for the bucket.
         config.s3.domains = s3_domains(config).or(self.s3_domains).unwrap_or_default();
-        self.ports.restore(config, has_addresses);
-        // Only `--insecure` turns TLS off, and new addresses need it again.
-        let keeps_insecure = !has_any_address && !config.is_given("tls.insecure");
+        self.ports.restore(config, stated);
+        // Only `--insecure` turns TLS off.
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
             (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
@@ -133,7 +158,7 @@ impl StartRecord {
     /// A warning for each port and setting that the recorded start had, and that `config` lacks.
     pub fn omitted(&self, config: &Config) -> Vec<String> {
         let mut before = config.clone();
-        self.clone().fill_in(&mut before, false);
+        self.clone().fill_in(&mut before, Stated::Changes);
         let ports = before.ports().filter(|(port, _)| (port.listen)(config).is_none());
         let ports = ports.map(|(port, address)| format!("{} {address}", port.setting));
         let zone = self.zone.iter().filter(|_| config.node.zone.is_none());
@@ -230,7 +255,7 @@ join = ["a:1", "b:1"]
         let saved: StartRecord = toml::from_str(&saved).unwrap();
         let sources = Sources { flags: vec![("node.data_dir", "d".to_owned())], ..Sources::default() };
         let mut next = Startup::load(&sources, &[], |_| saved.settings.clone()).unwrap().config().clone();
-        saved.clone().fill_in(&mut next, false);
+        saved.clone().fill_in(&mut next, Stated::Changes);
         assert_eq!(next, first);
         assert_eq!(next.remembered(), first.remembered());
         assert_eq!(saved.omitted(&next), [""; 0]);
@@ -249,7 +274,7 @@ join = ["a:1", "b:1"]
         ]);
         let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
         for (mut next, expected) in [(config(&[]), first), (config(&[dir]), config(&[dir]))] {
-            toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, false);
+            toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, Stated::Changes);
             assert_eq!(next.tls, expected.tls);
         }
     }
@@ -263,14 +288,16 @@ join = ["a:1", "b:1"]
             let saved = toml::to_string(&StartRecord::of(Role::Founder, &first)).unwrap();
             let other = drover_config::PORTS.iter().find(|other| other.name != port.name).unwrap();
             // A new address needs `tls.insecure` again.
-            for (mut next, has_addresses, number, insecure) in [
-                (config(&[]), false, Some(1), true),
-                (config(&[("tls.insecure", "false")]), false, Some(1), false),
-                (config(&[(other.setting, "0.0.0.0:2")]), false, Some(1), false),
-                (config(&[(port.setting, "0.0.0.0:2")]), false, Some(2), false),
-                (config(&[]), true, None, false),
+            for (mut next, stated, number, insecure) in [
+                (config(&[]), Stated::Changes, Some(1), true),
+                (config(&[("tls.insecure", "false")]), Stated::Changes, Some(1), false),
+                (config(&[(other.setting, "0.0.0.0:2")]), Stated::Changes, Some(1), false),
+                (config(&[(port.setting, "0.0.0.0:2")]), Stated::Changes, Some(2), false),
+                (config(&[]), Stated::Addresses, None, false),
+                (config(&[]), Stated::File, None, false),
+                (config(&[(port.setting, "0.0.0.0:1")]), Stated::File, Some(1), false),
             ] {
-                toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, has_addresses);
+                toml::from_str::<StartRecord>(&saved).unwrap().fill_in(&mut next, stated);
                 assert_eq!(((port.listen)(&next).map(|listen| listen.port()), next.tls.insecure), (number, insecure));
                 assert!(port.serves.iter().all(|served| served.name(&next) == served.name(&first)), "{}", port.name);
             }
@@ -278,14 +305,24 @@ join = ["a:1", "b:1"]
     }
 
     #[test]
+    fn a_file_without_addresses_keeps_those_and_the_certificates() {
+        let first = config(&[("node.grpc_listen", "127.0.0.1:9"), ("tls.certs_dir", "/c"), ("redis.listen", "[::]:1")]);
+        let mut next = config(&[]);
+        StartRecord::of(Role::Founder, &first).fill_in(&mut next, Stated::File);
+        assert_eq!(next.node.grpc_listen, first.node.grpc_listen);
+        assert_eq!(next.tls, first.tls);
+        assert_eq!(next.redis.listen, None);
+    }
+
+    #[test]
     fn the_domains_of_s3_stay_until_others_are_given() {
         let first = config(&[("s3.listen", "[::1]:1"), ("s3.domains", "old")]);
-        for (mut next, has_addresses, domain) in [
-            (config(&[]), false, "old"),
-            (config(&[("s3.listen", "[::1]:2")]), true, "old"),
-            (config(&[("s3.domains", "new")]), false, "new"),
+        for (mut next, stated, domain) in [
+            (config(&[]), Stated::Changes, "old"),
+            (config(&[("s3.listen", "[::1]:2")]), Stated::Addresses, "old"),
+            (config(&[("s3.domains", "new")]), Stated::Changes, "new"),
         ] {
-            StartRecord::of(Role::Founder, &first).fill_in(&mut next, has_addresses);
+            StartRecord::of(Role::Founder, &first).fill_in(&mut next, stated);
             assert_eq!(Vec::from_iter(next.s3.domains.iter()), [domain]);
         }
     }

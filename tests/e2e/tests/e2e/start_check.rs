@@ -26,8 +26,10 @@ async fn a_check_runs_beside_the_node_and_writes_nothing() {
     let (data, dir) = (format!("--data {}", node.data_dir().display()), cluster.dir().display());
     expect(&cli, &data, 0, "would resume as node 1").await;
     node.kill().unwrap();
+    fs::write(cluster.dir().join("without-ports.toml"), "").unwrap();
     let before = listing(cluster.dir());
     for (flags, code, part) in [
+        (format!("{data} --config {dir}/without-ports.toml"), 0, "the last start had redis.listen"),
         (data.clone(), 0, &*format!("redis.listen = {}", node.redis_address())),
         (format!("{data} --listen {}", node.grpc_address()), 0, "the last start had redis.listen"),
         (format!("{data} --etcd-listen {}", node.redis_address()), 5, "both use port"),

@@ -29,7 +29,7 @@ use std::sync::Arc;
 
 pub use check::{Checked, check};
 use drover_config::{Address, BootstrapGroup, BootstrapNode, Config, Remembered, RouteSpec, Startup, WithoutIds};
-use drover_datadir::{DataDir, Inspected, NewDataDir, Opened, Role, StartRecord, require_hard_links};
+use drover_datadir::{DataDir, Inspected, NewDataDir, Opened, Role, StartRecord, Stated, require_hard_links};
 use drover_guards::{Place, crash_point};
 use drover_seams::blocking;
 use drover_types::{ClusterId, GroupId, Interval, NodeId};
@@ -163,7 +163,7 @@ async fn resolve(
         if given.amends.is_some() {
             saved.fill_in_tls_options(&mut config);
         }
-        saved.fill_in(&mut config, given.has_addresses);
+        saved.fill_in(&mut config, Stated::by(given));
     }
     config.fit(&machine());
     check_security(&config)?;
