@@ -173,6 +173,15 @@ pub(crate) fn flushed_files(db: &Db, family: Family) -> u64 {
     property(db, family, &properties::num_files_at_level(0))
 }
 
+/// Returns the highest ratio of uncompressed to stored bytes among a column family's levels, and at least 1. Unlike
+/// [`table_properties`], it reads no file.
+pub(crate) fn expansion(db: &Db, family: Family) -> f64 {
+    // RocksDB has no such property past the last level, and reports -1 for an empty one.
+    let of_level =
+        |level| db.property_value_cf(handle(db, family), properties::compression_ratio_at_level(level)).ok()?;
+    (0..).map_while(of_level).filter_map(|ratio| ratio.parse().ok()).fold(1.0, f64::max)
+}
+
 /// Returns an integer property of a column family, or 0 if RocksDB does not report it.
 pub(crate) fn property(db: &Db, family: Family, name: &CStr) -> u64 {
     db.property_int_value_cf(handle(db, family), name).ok().flatten().unwrap_or(0)

@@ -24,9 +24,8 @@ use rocksdb::{Cache, FlushOptions, WriteBatch, WriteBufferManager, properties};
 use crate::engine::{self, Db, EMPTY_MEMTABLES_BYTES, Family, MEMTABLES_OVERHEAD_BYTES, handle};
 use crate::env::StoreEnvOptions;
 use crate::error::StoreError;
-use crate::pace::CompactionPace;
+use crate::pace::{Backlog, CompactionPace};
 use crate::row_cache::RowTable;
-use crate::stats::StoreStats;
 
 /// What a memtable needs for a row besides its key and value.
 const ROW_OVERHEAD_BYTES: usize = 24;
@@ -83,7 +82,7 @@ impl MemtableBudget {
                             Err(RecvTimeoutError::Disconnected) => return,
                         }
                     }
-                    pace.update(|| stats(&slots));
+                    pace.update(|| backlogs(&slots));
                     blocks.rows.cool(second as usize);
                     let stores = slots.lock();
                     blocks.resize(stores.len());
@@ -155,9 +154,9 @@ impl Drop for Registration {
     }
 }
 
-fn stats(slots: &Mutex<Vec<Slot>>) -> Vec<StoreStats> {
+fn backlogs(slots: &Mutex<Vec<Slot>>) -> Vec<Backlog> {
     let slots = slots.lock().clone();
-    slots.iter().filter_map(|slot| slot.lock().as_deref().map(StoreStats::of)).collect()
+    slots.iter().filter_map(|slot| slot.lock().as_deref().map(Backlog::of)).collect()
 }
 
 /// Flushes stores, largest first, until the others have at most `target_bytes`.

@@ -238,7 +238,7 @@ impl GroupStore {
     pub(crate) fn visit_spans(&self, mut visit: impl FnMut(&[u8], &Span)) {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
-            next = self.spans().visit_step(&from, &mut visit);
+            next = self.step_spans(|spans| spans.visit_step(&from, &mut visit));
         }
     }
 
@@ -247,12 +247,13 @@ impl GroupStore {
     pub(crate) fn update_spans(&self, change: impl Fn(&mut Span) -> bool) -> Result<(), StoreError> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
-            let _commits = self.lock_for_write()?;
-            next = self.spans().update_step(&from, &change);
+            let commits = self.lock_for_write()?;
+            next = self.step_spans(|spans| spans.update_step(&from, &change));
             let has_unsaved = self.spans().has_unsaved();
             if has_unsaved {
                 self.write(WriteBatch::default(), |_, _| ())?;
             }
+            MutexGuard::unlock_fair(commits);
         }
         Ok(())
     }
@@ -462,6 +463,17 @@ impl GroupStore {
         spans
     }
 
+    /// Runs one step of a walk over the spans, and hands their lock to a thread that waits for it.
+    ///
+    /// Every lock that a walk takes for each step needs such a fair unlock. After a plain one, the walk takes the lock
+    /// again before the waiter has woken, and commits wait until the walk ends.
+    pub(crate) fn step_spans<T>(&self, step: impl FnOnce(&mut Spans) -> T) -> T {
+        let mut spans = self.spans();
+        let result = step(&mut spans);
+        MutexGuard::unlock_fair(spans);
+        result
+    }
+
     /// The keys that scans of rows have read since the store was opened, including the dead ones that they could not
     /// skip.
     pub fn scanned_keys(&self) -> u64 {
@@ -531,6 +543,49 @@ mod tests {
     fn a_disk_error_on_the_lock_file_stays_a_disk_error() {
         let error = StoreError::Io { message: "while open a file for lock: /d/LOCK: Input/output error".to_owned() };
         assert_eq!(locked_elsewhere(Path::new("/d"), error.clone()), error);
+    }
+
+    /// Starts a commit in the first step of `walk`, which calls its argument for each span. Returns whether the commit
+    /// ended before the last step.
+    fn commits_during(walk: impl FnOnce(&GroupStore, &dyn Fn())) -> bool {
+        const SPANS: u64 = 4_096;
+        let root = tempfile::tempdir().unwrap();
+        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
+        let store = env.open(&root.path().join("live")).unwrap();
+        let from = |number: u64| PhysicalRange { lower: number.to_be_bytes().to_vec(), upper: None };
+        store.spans().align(&Vec::from_iter((1..SPANS).map(from)));
+
+        let committer = std::cell::OnceCell::<std::thread::JoinHandle<()>>::new();
+        let commit = |store: Arc<GroupStore>| {
+            let mut batch = store.batch();
+            batch.put_version(ShardId(1), &LogicalKey::plain("k"), Timestamp::from_raw(1), &Stored::Tombstone).unwrap();
+            batch.commit().unwrap();
+        };
+        let has_ended = std::cell::Cell::new(false);
+        walk(&store, &|| {
+            let committer = committer.get_or_init(|| {
+                let store = Arc::clone(&store);
+                std::thread::spawn(move || commit(store))
+            });
+            has_ended.set(committer.is_finished());
+            if !has_ended.get() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        committer.into_inner().unwrap().join().unwrap();
+        has_ended.get()
+    }
+
+    #[test]
+    fn a_commit_runs_between_the_steps_of_a_walk() {
+        assert!(commits_during(|store, on_span| store.visit_spans(|_, _| on_span())));
+        assert!(commits_during(|store, on_span| {
+            let change = |_: &mut Span| {
+                on_span();
+                false
+            };
+            store.update_spans(change).unwrap();
+        }));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use drover_guards::{self as guards, Guard};
+use parking_lot::MutexGuard;
 use rocksdb::WriteBatch;
 
 use super::SweepProgress;
@@ -33,8 +34,10 @@ impl Pass {
         let mut from = from.to_vec();
         let range = loop {
             // A commit that the spans have recorded but the database lacks would escape the census.
-            let _commits = store.derived();
-            match store.spans().begin_sweep(&from, rules) {
+            let commits = store.derived();
+            let step = store.step_spans(|spans| spans.begin_sweep(&from, rules));
+            MutexGuard::unlock_fair(commits);
+            match step {
                 ControlFlow::Break(range) => break range,
                 ControlFlow::Continue(next) => from = next?,
             }

@@ -217,7 +217,8 @@ impl TableDir {
         if self.update(id, |state| state.is_inherited) {
             self.verify(id).map_err(failed)?;
         }
-        store.count_ingested(id.bytes);
+        // The pace counts uncompressed bytes, but a file without a summary has only its own size.
+        store.count_ingested(span.bytes.max(id.bytes));
         // RocksDB removes the name that it is given.
         fs::hard_link(&path, &link).map_err(failed)?;
         let mut options = IngestExternalFileOptions::default();
