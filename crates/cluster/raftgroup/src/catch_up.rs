@@ -7,7 +7,7 @@
 //!
 //! A snapshot whose log outgrows the limit starts again from a newer checkpoint. The transport then sends only the new
 //! files. Each such round may keep twice the log of the one before, so that the rounds end at any write rate,
-//! provided that the disk has the space.
+//! provided that the disk has the space, and the node the memory for the log's index.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -27,8 +27,8 @@ use crate::retention::RECLAIM_KEEP_DIVISOR;
 
 /// The log may grow to this many times its usual size limit. A node reads its whole log when it starts.
 const MAX_GROWTH: u64 = 64;
-/// The log may grow to this many entries. Their index takes about 160 MB of memory.
-const MAX_ENTRIES: u64 = 5_000_000;
+/// The later rounds of a snapshot may keep this many times the entries for which the node has memory.
+const MAX_ENTRIES_FACTOR: u64 = 2;
 
 /// A node's view of the other nodes. A node in neither set is away, and expected to return.
 #[derive(Debug, Clone, Default)]
@@ -81,11 +81,13 @@ impl Group {
         let (presence, keep_bytes) = (self.options.presence.lock().clone(), self.options.log_keep_bytes);
         let store_bytes = presence.as_ref().map_or(0, |_| blocking::here(|| self.fsm.store().stats().live_sst_bytes));
         let limit = store_bytes.clamp(keep_bytes, keep_bytes.saturating_mul(MAX_GROWTH));
+        let max_entries = self.options.max_held_entries.load(Ordering::Relaxed);
         let can_keep_after = |needed: u64, factor: u64| {
             let bytes = limit.saturating_mul(factor);
             let too_long = self.log.followed_by(bytes).max(self.fsm.tables().excess_through(bytes));
             let entries = metrics.last_log_index.unwrap_or(0).saturating_sub(needed);
-            needed >= too_long.max(index(metrics.purged)) && entries <= MAX_ENTRIES.saturating_mul(factor)
+            let fits_memory = entries <= max_entries.saturating_mul(factor.min(MAX_ENTRIES_FACTOR));
+            needed >= too_long.max(index(metrics.purged)) && fits_memory
         };
         let needs = presence.map(|presence| needs(metrics, &presence)).unwrap_or_default();
         let mut held = needs.into_iter().filter(|needed| can_keep_after(*needed, 1)).min().unwrap_or(u64::MAX);

@@ -424,6 +424,8 @@ fn raft_config(group: GroupId, options: &GroupOptions) -> Result<openraft::Confi
         enable_local_lease_read: Some(true),
         // A restarted leader would otherwise campaign at once, without a pre-vote and even while it holds back.
         enable_leader_restore: Some(false),
+        // `link.rs` passes on only the conflicts of a follower that knows that it has lost entries.
+        allow_log_reversion: Some(true),
         snapshot_policy: SnapshotPolicy::Never,
         // The log is purged by `Group::purge`.
         max_in_snapshot_log_to_keep: u64::MAX,

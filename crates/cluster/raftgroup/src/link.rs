@@ -54,15 +54,12 @@ impl AnyLink {
             };
         }
         let sent = Instant::now();
-        match self.link.append_entries(request, option).await? {
-            // A heartbeat names only an entry that the follower has acknowledged.
-            Err(AppendError::Conflict { .. }) => Err(reverted()),
-            response => {
-                self.contact.record_response(self.target);
-                self.contact.record_round_trip(NodeId(self.target), sent);
-                Ok(response)
-            }
-        }
+        // A heartbeat names only an entry that the follower has acknowledged. A follower responds with a conflict only if
+        // it has noticed that loss and goes on serving. Raft then sends it the entries again.
+        let response = self.link.append_entries(request, option).await?;
+        self.contact.record_response(self.target);
+        self.contact.record_round_trip(NodeId(self.target), sent);
+        Ok(response)
     }
 }
 
@@ -70,7 +67,8 @@ fn unreachable(why: &str) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
 
-/// Replaces a conflict at an acknowledged entry, which would corrupt openraft's record of the follower's progress.
+/// Replaces a stream's conflict at an acknowledged entry. Raft would send the entries again, and the follower would
+/// never get the heartbeat that shows it the loss.
 fn reverted() -> RPCError<TypeConfig> {
     unreachable("the follower has lost entries that it acknowledged")
 }

@@ -1,5 +1,5 @@
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use drover_fsm::{DeleteBounds, ValidationLimits};
@@ -74,6 +74,8 @@ pub struct GroupOptions {
     pub presence: Arc<parking_lot::Mutex<Option<Presence>>>,
     /// Whether the disk has no space for more log, even during a snapshot. The node keeps it current.
     pub is_out_of_log_space: Arc<AtomicBool>,
+    /// How many entries the log may keep for other replicas, given the memory for its index. The node keeps it current.
+    pub max_held_entries: Arc<AtomicU64>,
     /// Log entries removed at a time.
     pub purge_batch_entries: u64,
     /// How long versions that were overwritten stay readable.
@@ -145,6 +147,7 @@ impl Default for GroupOptions {
             log_keep_bytes: 512 << 20,
             presence: Arc::default(),
             is_out_of_log_space: Arc::default(),
+            max_held_entries: Arc::new(AtomicU64::new(u64::MAX)),
             purge_batch_entries: 256,
             retention: Duration::from_secs(600),
             not_after_horizon: None,

@@ -150,6 +150,12 @@ impl Config {
         limits.into_iter().any(|(path, value)| Some(value) < default_of(path))
     }
 
+    /// The memory that the Raft log's index may take while the log grows for replicas that are behind.
+    pub fn log_index_bytes(&self, machine: &Machine) -> u64 {
+        let memory = machine.share(self.node.memory, 1).unwrap_or(BASE_BYTES);
+        memory.min(BASE_BYTES) / 8 + memory.saturating_sub(BASE_BYTES) / 32
+    }
+
     /// Sizes the unset budgets for `machine`. The constraints between settings hold afterwards.
     pub fn fit(&mut self, machine: &Machine) {
         let Self { explicit, node, storage, limits, watch, disk, .. } = self;

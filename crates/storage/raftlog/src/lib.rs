@@ -53,6 +53,7 @@ pub mod fuzzing;
 pub mod gate;
 mod group_log;
 mod group_state;
+mod index_budget;
 mod inherited;
 mod node_log;
 mod options;

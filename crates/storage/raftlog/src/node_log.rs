@@ -18,12 +18,12 @@ use crate::engine::{self, LogEngine, LogFile, MemoryDisk, Recovered, rewrite};
 use crate::error::{LogError, Place};
 use crate::group_log::GroupLog;
 use crate::group_state::{GroupCell, GroupState};
-use crate::inherited;
 use crate::options::LogOptions;
 use crate::queue::{Queue, Request, Work};
 use crate::reader::GroupLogReader;
 use crate::stats::{Counters, LogStats};
 use crate::writer::{Pace, Writer};
+use crate::{index_budget, inherited};
 
 /// A log that takes more than this many times `reclaim_bytes` has *outgrown* its usual size.
 const OUTGROWN_FACTOR: u64 = 2;
@@ -165,6 +165,16 @@ impl NodeLog {
         let mut ids: Vec<GroupId> = self.shared.cells.lock().keys().copied().collect();
         ids.sort_unstable();
         ids
+    }
+
+    /// Returns how many entries each group may keep, if the index of all entries is to fit in `bytes` of memory. The
+    /// limit is below a group's length only if the whole index is too large, and then affects the longest logs first.
+    pub fn entries_per_group_within(&self, bytes: u64) -> u64 {
+        let length = |cell: &Arc<GroupCell>| {
+            let entries = cell.state.lock().range();
+            entries.end - entries.start
+        };
+        index_budget::entries_per_group(self.shared.cells().iter().map(length).collect(), bytes)
     }
 
     /// Deletes a group's vote and log. The deletion is durable when this returns.

@@ -124,6 +124,18 @@ async fn no_log_is_held_for_a_dead_node_or_on_a_disk_that_is_short_of_space() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_log_is_held_beyond_the_memory_for_its_index() {
+    let mut cluster = found().await;
+    let ([leader, other, _], had) = fill_and_stop_one(&mut cluster).await;
+    write(&cluster, leader, MIB).await;
+    assert!(purged(&cluster, leader).max(purged(&cluster, other)) <= had);
+    cluster.options.max_held_entries.store(MIB, Ordering::Relaxed);
+    let values = write_until(&cluster, leader, || purged(&cluster, leader).min(purged(&cluster, other)) > had).await;
+    assert!(values < 6 * MIB, "{values}");
+    cluster.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_without_writes_purges_the_log_that_it_held_for_a_dead_node() {
     let mut cluster = found().await;
     let ([leader, other, away], had) = fill_and_stop_one(&mut cluster).await;

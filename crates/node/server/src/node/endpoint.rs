@@ -5,8 +5,8 @@
 //! follower refuses entries only when half of the reserve is used. Votes and heartbeats continue, so the group keeps
 //! its leader.
 //!
-//! A replica whose disk is stalled or has lost acknowledged entries refuses every RPC. Any replica refuses a leader or a
-//! candidate with [another history](super::forks).
+//! A replica refuses every RPC while its disk is stalled, and once its node is giving up its log. Any replica refuses a
+//! leader or a candidate with [another history](super::forks).
 //!
 //! Each accepted message from a leader counts as contact with the group.
 //!
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::forks::ForkCheck;
+use super::forks::{ForkCheck, Outdated};
 use super::reversion::Reversion;
 use super::tables::TableFetcher;
 
@@ -77,6 +77,7 @@ pub struct GuardedRaft {
     disk: watch::Receiver<DiskState>,
     rpcs: RpcTracker,
     reversion: Reversion,
+    outdated: Outdated,
 }
 
 impl GuardedRaft {
@@ -88,9 +89,10 @@ impl GuardedRaft {
         disk: watch::Receiver<DiskState>,
         rpcs: RpcTracker,
         reversion: Reversion,
+        outdated: Outdated,
     ) -> Self {
         let tables = Arc::new(TableFetcher::new(Arc::clone(&group), peers, disk.clone()));
-        Self { inner: Arc::new(group.raft().clone()), group, forks, tables, disk, rpcs, reversion }
+        Self { inner: Arc::new(group.raft().clone()), group, forks, tables, disk, rpcs, reversion, outdated }
     }
 
     fn enter(&self) -> Result<TaskTrackerToken, EndpointError> {
@@ -101,6 +103,23 @@ impl GuardedRaft {
             return Err(EndpointError("the disk of this node is stalled; nothing was changed".to_owned()));
         }
         self.rpcs.enter()
+    }
+
+    /// Handles the proof that this replica has lost the acknowledged entry at `index`.
+    ///
+    /// # Errors
+    /// If the node gives up its log. Otherwise the leader may learn of the conflict, and sends the entries again.
+    fn expose(&self, index: u64) -> Result<(), EndpointError> {
+        let evidence = format!(
+            "this node acknowledged entry {index} of group {} but no longer has it: the data directory was restored \
+             from an older copy, or the disk lost synced writes",
+            self.group.id()
+        );
+        if self.outdated.stays(&evidence) {
+            return Ok(());
+        }
+        self.reversion.give_up_outdated_log(&evidence);
+        Err(reverted())
     }
 }
 
@@ -150,7 +169,8 @@ impl RaftEndpoint for GuardedRaft {
         let admitted = admitted.take_until(self.rpcs.stop.clone().cancelled_owned());
         let group = Arc::clone(&self.group);
         let responses = self.inner.stream_append(admitted.boxed()).inspect(move |response| {
-            if !matches!(response, Ok(Err(StreamAppendError::HigherVote(_))) | Err(_)) {
+            // A conflict is no contact. A restored node must not count as serving for the response that exposes it.
+            if matches!(response, Ok(Ok(_))) {
                 group.heard_from_leader();
             }
         });
@@ -174,8 +194,7 @@ impl RaftEndpoint for GuardedRaft {
         let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;
         if let (Err(StreamAppendError::Conflict(_)), Some(lost)) = (&response, acknowledged) {
-            self.reversion.report(self.group.id(), lost.index);
-            return Err(reverted());
+            self.expose(lost.index)?;
         }
         if !matches!(response, Err(StreamAppendError::HigherVote(_))) {
             self.group.heard_from_leader();

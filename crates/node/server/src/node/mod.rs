@@ -90,7 +90,7 @@ use peers::{OraclePeers, PeerService};
 pub(crate) use ports::Ports;
 pub use presence::CAPABILITIES;
 use replicas::{ReplicaParts, Replicas, TimeParts};
-use reversion::{OUTDATED, Reversion};
+use reversion::Reversion;
 use stall::StallMonitor;
 use succession::Succession;
 use timestamps::NodeTimestamps;
@@ -194,8 +194,11 @@ pub(crate) async fn run_node(
     // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
     log.check_directory().map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
     data.check_ownership()?;
-    let outdated = forks::Outdated::load(data.root()).map_err(NodeError::io("cannot read the OUTDATED file"))?;
-    let known_peers = identities::open(&data.peers())?.with_stamps(stamps.tolerating(outdated.tolerance(&directory)));
+    let outdated =
+        forks::Outdated::load(data.root(), &directory).map_err(NodeError::io("cannot read the OUTDATED file"))?;
+    let tolerance = outdated.clone();
+    let stamps = stamps.tolerating(move |evidence| tolerance.stays(evidence));
+    let known_peers = identities::open(&data.peers())?.with_stamps(stamps);
     let peers = PeerPool::new(peer_options(&config, &data, version), known_peers, dialer.clone());
     for node in &config.bootstrap.nodes {
         peers.set_address(node.id, node.grpc.as_str());
@@ -327,7 +330,7 @@ pub(crate) async fn run_node(
     let (interval, coordinator) = (config.storage.scrub_interval, Arc::clone(front.coordinator()));
     spawn_until(&stop, gate.clone().then(comparison::run(interval, coordinator, Arc::clone(&wall))));
     let (allowed, exposed) = (identities::may_stamp(registered.clone(), gate.clone()), reversion.clone());
-    let distrust = move |why: String| exposed.distrust(format!("{OUTDATED}{why}"));
+    let distrust = move |why: String| exposed.give_up_outdated_log(&why);
     let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
     let directories = DirectoryMonitor {
         data: Arc::clone(&data),
@@ -365,6 +368,7 @@ pub(crate) async fn run_node(
         registered,
         planner,
         reversion: reversion.clone(),
+        outdated: outdated.clone(),
         time: TimeParts { oracle, timestamps, wall, clock_lead },
         stores_in_step,
         sole_founder: member.role().is_some_and(|role| role != Role::Joiner),

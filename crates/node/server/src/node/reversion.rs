@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use drover_datadir::{DataDir, log_reset, offline};
 use drover_seams::blocking;
 use drover_transport::PeerPool;
-use drover_types::GroupId;
 use tokio::sync::watch;
 
 use super::NodeError;
@@ -50,12 +49,9 @@ impl Reversion {
         self.evidence.send_modify(|known| _ = known.get_or_insert((why, cause)));
     }
 
-    /// Reports that the log of `group` lacks the acknowledged entry at `index`.
-    pub fn report(&self, group: GroupId, index: u64) {
-        self.distrust(format!(
-            "{OUTDATED}this node acknowledged entry {index} of group {group} but no longer has it: the data directory \
-             was restored from an older copy, or the disk lost synced writes"
-        ));
+    /// Reports that the log is old but not damaged. [`Outdated::stays`](super::forks::Outdated::stays) decides when.
+    pub fn give_up_outdated_log(&self, evidence: &str) {
+        self.distrust(format!("{OUTDATED}{evidence}"));
     }
 
     pub fn is_reported(&self) -> bool {

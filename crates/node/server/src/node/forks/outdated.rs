@@ -1,5 +1,5 @@
 //! Keeps a node that was restored from an old disk image running until its groups have a majority without it. This
-//! applies only if the node was already serving when a peer detected the restore.
+//! applies only if the node was already serving when a peer's stamp or a leader's heartbeat exposed it.
 //!
 //! Such a node may have committed new writes with a majority, so the peer's replicas may be the ones to discard.
 //! Stopping the node would then undo nothing, and leave no majority. A node whose restore is detected before it has
@@ -7,7 +7,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use drover_coordinator::GroupDirectory;
@@ -19,38 +19,40 @@ use tokio::sync::watch;
 
 use crate::node::aside;
 use crate::node::replicas::{Replicas, Successors};
-use crate::node::reversion::{OUTDATED, Reversion};
+use crate::node::reversion::Reversion;
 use crate::status::Nodes;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The evidence that this node was restored, once it has decided to go on serving.
+/// Decides whether a restored node goes on serving. Every detector of a restore asks it.
 #[derive(Clone)]
-pub struct Outdated(watch::Sender<Option<String>>);
+pub struct Outdated {
+    /// The evidence that this node was restored, once it has decided to stay.
+    evidence: watch::Sender<Option<String>>,
+    /// Weak, to avoid a cycle: the directory's groups own the transport, whose stamps own a clone of this.
+    directory: Weak<GroupDirectory>,
+}
 
 impl Outdated {
     /// Reads the decision of an earlier run. Blocks.
-    pub fn load(root: &Path) -> io::Result<Self> {
+    pub fn load(root: &Path, directory: &Arc<GroupDirectory>) -> io::Result<Self> {
         let saved = durable::if_exists(std::fs::read(root.join(offline::OUTDATED)))?;
-        Ok(Self(watch::Sender::new(saved.map(|why| String::from_utf8_lossy(&why).into_owned()))))
+        let evidence = watch::Sender::new(saved.map(|why| String::from_utf8_lossy(&why).into_owned()));
+        Ok(Self { evidence, directory: Arc::downgrade(directory) })
     }
 
-    /// Returns the callback that decides whether the node keeps serving when a peer detects that it was restored.
-    pub fn tolerance(&self, directory: &Arc<GroupDirectory>) -> impl Fn(&str) -> bool + use<> {
-        // Use a weak reference to avoid a cycle: the directory's groups own the transport, which owns this callback.
-        let (this, directory) = (self.clone(), Arc::downgrade(directory));
-        move |evidence: &str| {
-            if directory.upgrade().is_some_and(|directory| has_served(&directory)) {
-                this.0.send_if_modified(|known| known.is_none() && known.replace(evidence.to_owned()).is_none());
-            }
-            this.0.borrow().is_some()
+    /// Takes the evidence of a restore, and returns whether the node keeps serving. If not, the caller gives up the log.
+    pub fn stays(&self, evidence: &str) -> bool {
+        if self.directory.upgrade().is_some_and(|directory| has_served(&directory)) {
+            self.evidence.send_if_modified(|known| known.is_none() && known.replace(evidence.to_owned()).is_none());
         }
+        self.evidence.borrow().is_some()
     }
 
     /// Once the node is outdated, waits until it can be spared, and then makes it give up its replicas.
     pub async fn retire(self, data: Arc<DataDir>, nodes: Arc<Nodes>, replicas: Arc<Replicas>, reversion: Reversion) {
-        let found = self.0.subscribe().wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
+        let found = self.evidence.subscribe().wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
         let evidence = found.expect("`self` keeps the channel open");
         nodes.repairs.forks.set_outdated();
         tracing::error!(%evidence, "this node has served from an outdated log; it stays until its groups can spare it");
@@ -63,7 +65,7 @@ impl Outdated {
         }
         let others = nodes.others().into_keys().collect();
         replicas.transfer_leadership(Successors::Staying(&others), TRANSFER_TIMEOUT).await;
-        reversion.distrust(format!("{OUTDATED}{evidence}"));
+        reversion.give_up_outdated_log(&evidence);
     }
 }
 

@@ -49,7 +49,7 @@ pub use transfer::Successors;
 
 use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
-use super::forks::ForkCheck;
+use super::forks::{ForkCheck, Outdated};
 use super::peers::PeerService;
 use super::reversion::Reversion;
 use super::{NodeError, VersionFloor, catalog, millis};
@@ -85,6 +85,7 @@ pub struct ReplicaParts {
     pub planner: Arc<PlannerDriver>,
     /// Receives evidence that the data directory has lost entries.
     pub reversion: Reversion,
+    pub outdated: Outdated,
     pub time: TimeParts,
     /// Whether stores compact only during explicit flushes, for deterministic simulation.
     pub stores_in_step: bool,
@@ -119,6 +120,8 @@ pub struct Replicas {
     options: GroupOptions,
     /// See [`Config::has_short_log`].
     has_short_log: bool,
+    /// See [`Config::log_index_bytes`].
+    log_index_bytes: u64,
     sharing: Arc<Sharing>,
     oracle: OracleOptions,
     migrator: MigratorOptions,
@@ -164,6 +167,7 @@ impl Replicas {
             sharing: Arc::new(Sharing::new(&options)),
             options,
             has_short_log: config.has_short_log(),
+            log_index_bytes: config.log_index_bytes(&crate::start::machine()),
             oracle: OracleOptions {
                 ceiling_ahead_ms: millis(config.oracle.ceiling_ahead),
                 max_clock_step_ms: millis(config.oracle.max_clock_step),

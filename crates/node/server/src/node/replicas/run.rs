@@ -154,9 +154,15 @@ impl Replicas {
             while tasks.join_next().await.is_some() {}
             return;
         }
-        let (peers, reversion) = (Arc::clone(&self.parts.peers), self.parts.reversion.clone());
-        let endpoint =
-            GuardedRaft::new(Arc::clone(&group), Arc::clone(&forks), peers, self.disk.clone(), rpcs, reversion);
+        let endpoint = GuardedRaft::new(
+            Arc::clone(&group),
+            Arc::clone(&forks),
+            Arc::clone(&self.parts.peers),
+            self.disk.clone(),
+            rpcs,
+            self.parts.reversion.clone(),
+            self.parts.outdated.clone(),
+        );
         self.parts.service.deliver(id, record.id, Arc::new(endpoint));
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
