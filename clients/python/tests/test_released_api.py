@@ -7,7 +7,7 @@ from pathlib import Path
 import drover
 import drover.aio
 
-RECORDED = Path(__file__).parents[3] / "tests/e2e/release-0.7/python.txt"
+RECORDED = Path(__file__).parents[3] / "tests/e2e/release-0.8/python.txt"
 PROTOCOLS = {"__enter__", "__exit__", "__iter__", "__next__", "__aenter__", "__aexit__", "__aiter__", "__anext__"}
 
 

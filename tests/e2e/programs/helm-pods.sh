@@ -61,19 +61,19 @@ start_kubelet() {
     { machines && volumes "" plain-{1..29}; } | kubectl create -f - >/dev/null
     kubectl create namespace second
     kubectl label namespace default second pod-security.kubernetes.io/enforce=restricted
-    mkdir -p images/{0.7.0,new} snapshots
-    ln -s "$RELEASED" images/0.7.0/drover
+    mkdir -p images/{0.8.0,new} snapshots
+    ln -s "$RELEASED" images/0.8.0/drover
     ln -s "$DROVER" images/new/drover
     start kubelet python3 "$PROGRAMS/kubelet.py"
 }
 
 upgrade_from_the_released_chart_and_image() {
     eval "$(block $PAGE '## Install' sh)"
-    helm install drover "$PROGRAMS/../release-0.7/chart.tar.gz"
+    helm install drover "$PROGRAMS/../release-0.8/chart.tar.gz"
     settle
     eventually is_replicated
     admin put kept 1
-    helm upgrade drover deploy/helm --reuse-values --set image.tag=0.7.0
+    helm upgrade drover deploy/helm --reuse-values --set image.tag=0.8.0
     prints 'Checking drover-2' cat default.drover-can-stop-*.log
     settle
 

@@ -221,7 +221,7 @@ upgrade_from_the_released_manifest() {
     before="$("${list[@]}")"
     # As its TTL does.
     kubectl delete job drover-init
-    for release in 0.5 0.6 0.7; do
+    for release in 0.5 0.6 0.7 0.8; do
         kubectl apply -f "$(dirname "$0")/../release-$release/kubernetes.yaml"
         kubectl delete job drover-init
     done

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use drover_client::{CompatAction, NodeId};
+use drover_client::{CompatAction, GroupId, NodeId};
 use drover_testkit::cluster::{ClusterBuilder, Port, TIMEOUT, drover_binary};
 use drover_testkit::wait::{eventually, wait_until};
 use drover_testkit::{Cluster, wait_for_match};
@@ -13,6 +13,7 @@ use crate::compat::{LAST_RELEASE, released_binary};
 use crate::health::shows;
 use crate::holds::RELAXED;
 use crate::identity::{copy, wait_stamp};
+use crate::recovery::layout;
 use crate::upgrade::{cluster_version, replace};
 
 const LOST: usize = 60;
@@ -104,7 +105,7 @@ async fn purge(cluster: &Cluster) {
 }
 
 /// Waits until `health` has exactly these kinds of problem.
-async fn wait_problems(cli: &Cli, kinds: &[&str]) {
+pub async fn wait_problems(cli: &Cli, kinds: &[&str]) {
     let what = format!("the problems {kinds:?}");
     let found = wait_until(&what, 2 * TIMEOUT, async || {
         let out = cli.run("health --json").await.out;
@@ -118,7 +119,7 @@ async fn wait_problems(cli: &Cli, kinds: &[&str]) {
 }
 
 /// Follows the advice of `health` up to the release, and returns how many lost writes the dump has.
-async fn export(cluster: &Cluster) -> usize {
+pub async fn export(cluster: &Cluster) -> usize {
     let (cli, copy) = (Cli::of(cluster), cluster.dir().join("copy"));
     cli.text(&format!(
         "recover export --data {} --to {}",
@@ -199,6 +200,38 @@ async fn a_lost_history_with_a_later_term_deposes_no_leader_and_the_restored_nod
     assert_eq!(export(&cluster).await, LOST);
 }
 
+/// Node 4 is paused, so it still leads group 3, and its heartbeats name an entry that node 2 has forgotten.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_restored_node_stays_while_it_is_needed_when_a_heartbeat_exposes_it() {
+    let cluster = layout([&[1, 2, 3], &[1, 2, 3], &[1, 2, 4]]).start().await.unwrap();
+    let [first, restored, absent, paused] = [1, 2, 3, 4].map(|id| cluster.node(NodeId(id)));
+    absent.kill().unwrap();
+    restored.kill().unwrap();
+    copy(restored.data_dir(), &cluster.dir().join("image"));
+    restored.start_and_wait().await.unwrap();
+    cluster.lead(GroupId(3), paused.id(), TIMEOUT).await.unwrap();
+    write(&cluster, 4, "z", LOST).await;
+    cluster.wait_caught_up(GroupId(3), TIMEOUT).await.unwrap();
+
+    paused.stop().unwrap();
+    first.kill().unwrap();
+    restored.kill().unwrap();
+    copy(&cluster.dir().join("image"), restored.data_dir());
+    restored.start().unwrap();
+    absent.start().unwrap();
+    let client = eventually("node 3 to listen", async || cluster.client_of(absent.id()).await).await;
+    eventually("a write", async || client.put("kept", "v").await).await;
+
+    paused.resume().unwrap();
+    restored.wait_log("it stays until its groups can spare it", TIMEOUT).await.unwrap();
+    // Both groups need node 2 for their majority.
+    write(&cluster, 3, "kept", 1).await;
+    write(&cluster, 3, "z-kept", 1).await;
+    assert_eq!(cluster.all_rows(absent.id()).await.unwrap().len(), LOST + 3);
+    assert!(!restored.log().contains("cannot trust its Raft log"), "{}", restored.log());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_snapshot_does_not_replace_a_lost_history() {
@@ -217,7 +250,6 @@ async fn a_snapshot_does_not_replace_a_lost_history() {
     cluster.assert_replicas_equal().await.unwrap();
 }
 
-/// A frozen cluster has no landmarks, so only the exposed node shows that the snapshot may lack writes.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_lost_history_outlasts_a_snapshot_and_a_rollback_in_a_frozen_cluster() {
@@ -239,7 +271,7 @@ async fn a_lost_history_outlasts_a_snapshot_and_a_rollback_in_a_frozen_cluster()
     first.restart().unwrap();
     cli.text("balance set mode repair").await;
     cluster.node(NodeId(2)).wait_log("gave up its replicas", 2 * TIMEOUT).await.unwrap();
-    wait_problems(&cli, &[]).await;
+    wait_problems(&cli, &["forked"]).await;
     assert_eq!(export(&cluster).await, LOST);
 }
 

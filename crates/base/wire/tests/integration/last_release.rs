@@ -43,8 +43,8 @@ fn describe_types(scope: &str, messages: &[DescriptorProto], enums: &[EnumDescri
 #[test]
 fn released_protobuf_definitions_are_unchanged() {
     let current = definitions(drover_wire::proto::DESCRIPTORS);
-    let mut lost = definitions(include_bytes!("release-0.7.binpb"));
+    let mut lost = definitions(include_bytes!("release-0.8.binpb"));
     assert!(!lost.is_empty());
     lost.retain(|definition| !current.contains(definition));
-    assert!(lost.is_empty(), "removed or changed since release 0.7: {lost:#?}");
+    assert!(lost.is_empty(), "removed or changed since release 0.8: {lost:#?}");
 }

@@ -16,7 +16,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::drover_binary;
 
 /// The version of [`released_binary`].
-pub const LAST_RELEASE: &str = "0.7";
+pub const LAST_RELEASE: &str = "0.8";
 /// The release whose interfaces are recorded. The last release kept them.
 const RELEASE: &str = "0.6";
 

@@ -66,7 +66,7 @@ fn the_values_of_each_release_still_give_its_objects() {
 fn the_defaults_of_each_release_give_the_same_objects() {
     let dir = tempfile::tempdir().unwrap();
     run(Command::new("cp").arg("-RLT").arg(in_checkout("deploy/helm")).arg(dir.path()));
-    for release in ["0.5", "0.6", "0.7"] {
+    for release in ["0.5", "0.6", "0.7", "0.8"] {
         fs::copy(format!("release-{release}/values.yaml"), dir.path().join("values.yaml")).unwrap();
         let released = format!("--values=release-{release}/helm-values.yaml");
         for values in [

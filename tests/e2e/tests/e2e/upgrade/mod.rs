@@ -107,6 +107,7 @@ async fn use_released_features(cluster: &Cluster, name: &str) {
         "swap count 1 --keyspace NAME",
         "del count --keyspace NAME",
         "lock NAME -- true",
+        "feed read NAME --keyspace NAME --prefix count --initial --drain",
         "role create NAME --keyspace NAME --read count",
         "user create NAME --role NAME",
         "token create NAME --ttl never",
@@ -119,6 +120,20 @@ async fn use_released_features(cluster: &Cluster, name: &str) {
         let result = Cli::of(cluster).run(&format!("--timeout 1m {}", line.replace("NAME", name))).await;
         assert_eq!(result.code, 0, "{line}: {}", result.err);
     }
+}
+
+/// Continues the feed that the other release acknowledged in the previous `round`.
+async fn use_feed(cluster: &Cluster, round: u64) {
+    let cli = Cli::of(cluster);
+    let drain = async || {
+        let result = cli.run("--timeout 1m feed read rounds --keyspace app1 --prefix round --drain").await;
+        assert_eq!(result.code, 0, "{}", result.err);
+        result.out
+    };
+    assert_eq!(drain().await, "");
+    cli.text(&format!("--timeout 1m put round {round} --keyspace app1")).await;
+    let changes = drain().await;
+    assert!(changes.lines().count() == 1 && changes.ends_with(&format!("round\t{round}\n")), "{changes}");
 }
 
 /// A binary (`None` is this build) and its version.
@@ -152,6 +167,7 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
                 ports::use_redis_formats(cluster.node(node), job.0).await;
                 ports::use_formats_of_0_6(cluster.node(node), job.0).await;
                 ports::use_formats_of_0_7(cluster.node(node), job.0).await;
+                use_feed(&cluster, job.0).await;
             }
             cluster.assert_replicas_equal().await.unwrap();
         }

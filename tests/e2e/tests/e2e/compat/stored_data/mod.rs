@@ -7,6 +7,7 @@ mod keyspaces;
 mod nodes;
 mod old_version;
 mod ports;
+mod replicas;
 mod transactions;
 
 use std::path::Path;

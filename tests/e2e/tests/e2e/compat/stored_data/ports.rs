@@ -240,3 +240,39 @@ async fn a_standby_of_release_0_7_finishes_its_interrupted_round() {
 async fn a_standby_of_release_0_7_undoes_its_interrupted_round() {
     promote_standby_of_0_7("use_last_applied").await;
 }
+
+const CLIENTS_OF_0_8: &[&str] = &["read_rows", "read_feeds", "read_ancestors", "use_jobs_in_flight"];
+
+fn site_of_0_8() -> Site {
+    Site::new("0.8", with_all_ports(Cluster::builder()).with_tls())
+}
+
+async fn assert_answers_of_the_node_of_0_8(site: &Site) {
+    let of_the_node = &["read_history_id", "use_feeds", "use_timestamp_of_the_source"];
+    site.assert_same_answers(&[CLIENTS_OF_0_8, of_the_node].concat()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_directory_of_release_0_8_opens_whole_with_its_feeds_history_and_popped_jobs() {
+    let site = site_of_0_8();
+    site.start("cluster.tar.gz").await;
+    assert_answers_of_the_node_of_0_8(&site).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_data_directory_of_release_0_8_gives_the_same_answers_at_this_cluster_version() {
+    let site = site_of_0_8();
+    site.start("cluster.tar.gz").await;
+    cluster_version(&site.cluster.client().await.unwrap(), OWN_VERSION).await;
+    assert_answers_of_the_node_of_0_8(&site).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn the_encrypted_backup_of_release_0_8_restores_every_port_its_history_and_its_popped_jobs() {
+    let site = site_of_0_8();
+    site.start("backups.tar.gz").await;
+    site.restore("--with-settings").await;
+    site.assert_same_answers(CLIENTS_OF_0_8).await;
+}
