@@ -78,7 +78,7 @@ async fn a_load_neither_breaks_nor_revives_a_lock() {
     let client = cluster.client().await.unwrap();
     let path = cluster.dir().join("old.jsonl");
     let options = LockOptions::default().ttl(Duration::from_hours(1));
-    let guard = client.lock_with("held", options).await.unwrap();
+    let guard = client.lock_with("held", options).await.unwrap().expect("the lock is free");
     let lock = "drover-lock/1 000000000000000000000000000000ab 65537 ";
     let expired = "1500000000000.0";
     for held in [
