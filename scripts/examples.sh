@@ -1,5 +1,4 @@
-# Installs the tools of the Go and TypeScript examples, and generates their stubs. Sourced by scripts/setup, scripts/lint
-# and their test.
+# Installs the tools of the Go examples, and generates their stubs. Sourced by scripts/setup, scripts/lint and their test.
 # shellcheck shell=bash
 
 GO_RELEASE=1.26.3
@@ -9,7 +8,6 @@ GO_PACKAGES="$CACHE/grpc-go-$GRPC_GO_RELEASE"
 
 # Go's libraries and protoc plugins are Debian 13's, because Debian 12's gRPC lacks `NewClient`.
 install_example_tools() (
-    node_packages "$CACHE/typescript" clients/typescript
     reports "go$GO_RELEASE " go version || conda_install "$GO_DIRECTORY" "go-nocgo=$GO_RELEASE" ||
         die "the examples need Go $GO_RELEASE; put it on the PATH, or install micromamba to get it from conda-forge"
     [[ ! -e "$GO_PACKAGES/.complete" ]] || return 0
@@ -31,14 +29,6 @@ stage_go() {
     mkdir -p "$1/src/drover"
     cp -R "$ROOT"/clients/go/{feed,transfer} "$1/src/drover"
     generate_stubs "$1/src/drover" go
-}
-
-# Copies the TypeScript examples to DIRECTORY/src/typescript with their stubs and packages.
-#   stage_typescript DIRECTORY
-stage_typescript() {
-    install -D -m 644 -t "$1/src/typescript" "$ROOT"/clients/typescript/*.{json,ts}
-    ln -s "$CACHE/typescript/node_modules" "$1/src/typescript"
-    generate_stubs "$1/src/typescript" es
 }
 
 # Runs the manual's command, which finds the protos two directories up.

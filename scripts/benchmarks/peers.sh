@@ -80,7 +80,7 @@ print_medians() {
 
 scripts/setup --etcd
 require_programs drover-etcd-bench
-prepare_aging
+install_python_client
 for ((round = 0; round < ROUNDS; round++)); do
     for turn in 0 1 2; do measure "${SYSTEMS[(round + turn) % 3]}"; done
 done

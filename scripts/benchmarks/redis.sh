@@ -62,7 +62,7 @@ measure() {
 check_rows
 scripts/setup --redis
 require_programs drover-resp-bench
-prepare_aging
+install_python_client
 export NODE_PATH="$REDIS_CLIENTS/bullmq/node_modules"
 for ((round = 1; round <= ROUNDS; round++)); do
     in_turn "$round" measure Valkey drover

@@ -1,15 +1,9 @@
-const { stripTypeScriptTypes } = require("node:module");
 const { configs } = require("@eslint/js");
 
 const PARSES_MARKUP = ["innerHTML", "outerHTML", "insertAdjacentHTML", "setHTMLUnsafe", "srcdoc", "write"];
 
 module.exports = [
   configs.recommended,
-  // typescript-eslint does not support TypeScript 7. Stripping the types keeps every line and column.
-  {
-    files: ["**/*.ts"],
-    processor: { preprocess: (text) => [stripTypeScriptTypes(text)], postprocess: (messages) => messages.flat() },
-  },
   {
     rules: {
       eqeqeq: ["error", "smart"],

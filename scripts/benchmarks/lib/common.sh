@@ -81,8 +81,8 @@ load_rows() {
         awk '{ printf "bench/%012.0f\t%s%s%s%s%s\n", NR - 1, $0, $0, $0, $0, $0 }' | drover load --format tsv - >&2
 }
 
-# Installs what `age` needs.
-prepare_aging() {
+# Installs the Python client into $WORK/site, where `age` expects it.
+install_python_client() {
     scripts/setup --python
     "$CACHE/python/bin/pip" install --quiet --disable-pip-version-check --root-user-action ignore --no-index --no-deps \
         --no-build-isolation --target "$WORK/site" ./clients/python

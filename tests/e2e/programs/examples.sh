@@ -12,6 +12,7 @@ build() (
     # shellcheck source=scripts/lib.sh
     source "$HERE/../../../scripts/lib.sh"
     source "$ROOT/scripts/examples.sh"
+    source "$ROOT/scripts/typescript.sh"
     stage_go "$directory"
     stage_typescript "$directory"
     cd "$directory"
@@ -39,7 +40,7 @@ PAID=()
 # Replaces the shell with an example.
 #   example LANGUAGE PROGRAM ARGUMENT...
 example() {
-    [[ "$1" == go ]] || exec ./node "src/typescript/$2.ts" "${@:3}"
+    [[ "$1" == go ]] || NODE_DEBUG=drover exec ./node "clients/typescript/examples/$2.ts" "${@:3}"
     exec "go/$2" "${@:3}"
 }
 
@@ -106,15 +107,13 @@ pay() {
     PAID+=("accounts/$2")
 }
 
-# The paused transfer knows one node, so it succeeds only by running again on its stream.
+# The paused transfer knows one node, so it succeeds only by running again on its stream. It is Go's, because the
+# TypeScript client would leave the paused node.
 conflicts() {
-    local language
-    for language in "${LANGUAGES[@]}"; do
-        pause_transfer "$language" "$language-loser" txn.prepare_primary.unsent 0
-        pay "$language" "$language-winner" "${NODES[1]}"
-        rm points0
-        transfer_succeeds
-    done
+    pause_transfer go loser txn.prepare_primary.unsent 0
+    pay typescript winner "${NODES[1]}"
+    rm points0
+    transfer_succeeds
 }
 
 # Kills the node just before and just after the commit point. The consumers move to the next node, which is the next victim.

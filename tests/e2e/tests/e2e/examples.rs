@@ -1,4 +1,4 @@
-//! The example programs of the Rust client, and those that use generated stubs alone.
+//! The example programs of the Rust client, of the TypeScript client, and of Go on generated stubs alone.
 
 use std::time::Duration;
 
