@@ -55,7 +55,7 @@ export class Dialog {
     if (this.failure) throw this.failure.toError();
 
     const { keyspaceId } = this.#session;
-    const request = encode(RunRequestSchema, { step, keyspaceId, timeoutMs: remainingMs });
+    const request = encode(RunRequestSchema, { step, keyspaceId, timeoutMs: remainingMs, token: this.token });
     this.#sentBytes += request.length;
     this.#isLarge ||= this.#sentBytes > LARGE_BYTES || step.case === "deleteRange";
     this.mayHaveCommitted = step.case === "commit";

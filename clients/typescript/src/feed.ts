@@ -37,6 +37,8 @@ export interface FeedOptions extends KeyRange, CallOptions {
   initial?: boolean | undefined;
   /** Adds the replaced version to each event. */
   previous?: boolean | undefined;
+  /** Creates the feed even if another user has one with this name, keyspace and range. */
+  separate?: boolean | undefined;
 }
 
 /** A feed, as `Client.feeds` lists it. */
@@ -90,11 +92,18 @@ export class Feed extends Subscription {
 
   /** @internal Returns once this is the feed's consumer. */
   static async open(session: Session, name: string, options: FeedOptions): Promise<Feed> {
-    checkOptions(options, [...RANGE_OPTIONS, "initial", "previous", "signal"]);
-    const { initial, previous, signal } = options;
+    checkOptions(options, [...RANGE_OPTIONS, "initial", "previous", "separate", "signal"]);
+    const { initial, previous, separate, signal } = options;
     const keys = hasRange(options) ? ({ case: "range", value: toExplicitSpan(options) } as const) : undefined;
     const { keyspaceId } = session;
-    const request = create(ReadFeedRequestSchema, { name: checkName(name), keys, keyspaceId, initial, previous });
+    const request = create(ReadFeedRequestSchema, {
+      name: checkName(name),
+      keys,
+      keyspaceId,
+      initial,
+      previous,
+      separate,
+    });
     const stream = new ResumingStream(session, Feeds.method.read, request);
     const feed = new Feed(session, stream, signal);
     try {
@@ -113,7 +122,7 @@ export class Feed extends Subscription {
 
   /**
    * Polls, calls `handle` with the events, which may be none, and returns its result. If `handle` throws, they come again.
-   * Otherwise they are acknowledged, unless it has called `ack` itself.
+   * Otherwise they are acknowledged, unless it has left that to a transaction.
    */
   async batch<T>(handle: (events: Event[]) => T | PromiseLike<T>, options: PollOptions = {}): Promise<T> {
     const events = await this.poll(options);
@@ -124,7 +133,8 @@ export class Feed extends Subscription {
       this.#ack = "failed";
       throw error;
     }
-    if (!this.#ack) await this.ack({ signal: options.signal });
+    // A transaction acknowledges only events, so without any this keeps the feed current.
+    if (!this.#ack || !this.#taken.withEvents) await this.ack({ signal: options.signal });
     return result;
   }
 
@@ -206,6 +216,7 @@ export class Feed extends Subscription {
     this.#receivedTs = resolvedTs;
     this.release(this.held.length);
     this.#stream.request.resume = kept;
+    this.#stream.request.rewind = false;
   }
 
   #rewind(): void {
@@ -213,7 +224,9 @@ export class Feed extends Subscription {
     this.#received = {};
     this.#taken = {};
     this.#receivedTs = 0n;
+    // A node of release 0.8 ignores the flag. It continues after the later of the token and the acknowledgement.
     this.#stream.request.resume = this.#firstToken!;
+    this.#stream.request.rewind = true;
     this.#stream.restart();
   }
 }

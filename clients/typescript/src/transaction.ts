@@ -119,8 +119,11 @@ export class Transaction {
   }
 
   /** Buffers an addition to a counter, as in `Client.increment`. It reads nothing, so it causes no conflict. */
-  increment(key: Data, by: bigint | number = 1n): void {
-    this.#write(key, { case: "increment", value: toIncrement(by) });
+  increment(key: Data, by: bigint | number = 1n, options: { ttlMs?: number | undefined } = {}): void {
+    checkOptions(options, ["ttlMs"]);
+    const ttlMs = toTtlMs(options.ttlMs);
+    if (ttlMs) this.#write(key, { case: "incrementTtl", value: { by: toIncrement(by), ttlMs } });
+    else this.#write(key, { case: "increment", value: toIncrement(by) });
   }
 
   /** Reads the keys of a range, buffers a delete of each, and returns their number. */

@@ -126,6 +126,14 @@ test("a transaction sees its own writes in the order of its calls", async () => 
   assert.throws(() => ended.put("late", ""), /has ended/);
 });
 
+test("a transaction's increment gives its TTL only to a counter that it creates", async () => {
+  await db.increment("old");
+  await db.transaction((txn) => ["old", "new"].forEach((key) => txn.increment(key, 2, { ttlMs: 3_600_000 })));
+  const created = (await db.getEntry("new"))!;
+  assert.deepEqual([show(created), (created.expireAt! >> 16n) - (created.commitTs >> 16n)], ["new=2", 3_600_000n]);
+  assert.equal((await db.getEntry("old"))?.expireAt, null);
+});
+
 test("a transaction runs again after a conflict, but not after one in a snapshot read", async () => {
   for (const snapshot of [false, true]) {
     let runs = 0;
@@ -269,6 +277,19 @@ test("a feed delivers a batch again whenever its handling or its acknowledgement
     await assert.rejects(copy(events), FeedAcknowledgedError);
   }
   assert.equal(await db.getText("copied"), "3");
+});
+
+test("a transaction that only acknowledges runs again if its read has changed", async () => {
+  await using feed = await db.feed("guarded", { prefix: "in/" });
+  await db.put("in/a", "");
+  await take(feed, 1);
+  let runs = 0;
+  await db.transaction(async (txn) => {
+    feed.ack(txn);
+    await txn.get("guard");
+    if (++runs === 1) await db.put("guard", "");
+  });
+  assert.equal(runs, 2);
 });
 
 test("acknowledging a quiet feed keeps it current", async () => {

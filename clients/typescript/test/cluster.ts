@@ -122,7 +122,8 @@ export class Cluster implements AsyncDisposable {
 
   async #writeBothGroups(endpoint: string): Promise<void> {
     await using db = await this.connect({}, endpoint);
-    await db.transaction((txn) => ["a", "z"].forEach((key) => txn.increment(key)));
+    // The TTL needs cluster version 0.9.
+    await db.transaction((txn) => ["a", "z"].forEach((key) => txn.increment(key, 1, { ttlMs: 3_600_000 })));
     await db.transaction((txn) => ["a", "z"].forEach((key) => txn.delete(key)));
   }
 

@@ -30,6 +30,15 @@ test("a certificate or a token grants its user's keys", async () => {
   }
 });
 
+test("a feed like another user's is created only on request", async () => {
+  await using root = await cluster.connect();
+  await using shop = await cluster.connect({ user: "shop" });
+  await (await root.feed("orders", { prefix: "orders/" })).close();
+  await assert.rejects(shop.feed("orders", { prefix: "orders/" }), { name: "FeedOtherOwnerError" });
+  await using feed = await shop.feed("orders", { prefix: "orders/", separate: true });
+  assert(feed.isNew);
+});
+
 test("bad credentials are reported with their cause", async () => {
   const mismatched = { certFile: join(certs, "client.shop.crt"), keyFile: join(certs, "client.root.key") };
   const table: [ConnectOptions, RegExp][] = [

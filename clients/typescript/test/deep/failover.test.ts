@@ -147,12 +147,12 @@ test("a commit that cannot be settled has an unknown outcome, and its feed neith
     assert(error instanceof UnknownOutcomeError);
     await assert.rejects(far.withTimeout(200).settle(error), UnknownOutcomeError);
     relay.reset();
-    assert.equal(await far.settle(error), (await db.getEntry(key))?.commitTs ?? null);
 
     await db.put("in/next", "");
     const expected = arrives ? ["in/next="] : ["in/false=", "in/next="];
     assert.deepEqual(await take(feed, expected.length), expected);
     await feed.ack();
+    assert.equal(await far.settle(error), (await db.getEntry(key))?.commitTs ?? null);
   }
 });
 
