@@ -12,9 +12,10 @@
 
 # shellcheck shell=bash
 
-BY_DEFAULT="peers redis etcd growth steady data s3 aws move failover"
+BY_DEFAULT="peers clients redis etcd growth steady data s3 aws move failover"
 declare -A TRIAL_SETTINGS=(
     [peers]="KEYS=2000"
+    [clients]="KEYS=2000"
     [redis]="KEYS=2000"
     [etcd]="KEYS=2000"
     [growth]="SIZES=3 4;AGED=false;KEYS=2000;ACCOUNTS=500;CLIENTS_PER_NODE=16;REST_SECONDS=3;SETTLE_SECONDS=6"
@@ -89,7 +90,7 @@ done
 have jq || die "jq is missing; install it with: apt-get install jq"
 "$TRIAL" || require_space "$([[ "$NAMES" == *volume* ]] && echo 15000 || echo 8000)"
 ((${#PROGRAMS[@]} == 0)) || require_programs "${PROGRAMS[@]}"
-for tools in etcd redis python; do scripts/setup "--$tools"; done
+for tools in etcd redis python typescript; do scripts/setup "--$tools"; done
 mkdir -p "$OUTPUT"
 if "$TRIAL"; then
     cp --parents "${PAGES[@]}" "$OUTPUT"
