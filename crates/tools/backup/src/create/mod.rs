@@ -120,13 +120,13 @@ impl Runner {
         let name = job.id.hold();
         let is_only_default = job.keyspace.is_some() && job.has_default();
         let error = match self.cluster.set_hold(job.keyspace.as_deref().as_slice(), &name, from, MIN_LEASE).await {
-            Err(Error::Cluster(error)) if error.reason == Reason::SnapshotTooOld && is_only_default => error,
-            result => return result,
+            Err(error) if error.reason == Reason::SnapshotTooOld && is_only_default => error,
+            result => return Ok(result?),
         };
         let mut forwarded = self.cluster.keyspaces().await?.named.into_iter().filter(|one| one.is_forwarded());
         let keyspace = forwarded.find(|one| Interval::prefix(one.prefix.clone()).covers(&job.range));
         let keyspace = keyspace.ok_or(Error::Cluster(error))?;
-        self.cluster.set_hold(&[&keyspace.name], &name, from, MIN_LEASE).await
+        Ok(self.cluster.set_hold(&[&keyspace.name], &name, from, MIN_LEASE).await?)
     }
 
     async fn bounds_key(&self) -> Result<BoundsKey> {
