@@ -193,6 +193,17 @@ fn a_comment_never_becomes_a_key() {
 }
 
 #[test]
+fn a_spreadsheets_title_and_quoted_tab_are_not_stored() {
+    let titled = "Stock report,\n,\na,1\n";
+    check(titled, &csv(), "1 Stock report= | stop line 1*--skip-lines 1");
+    check(titled.replace(',', "\t"), &tsv(), "1 Stock report= | stop line 1*--skip-lines 1");
+    check(titled, &Layout { skip_lines: Some(1), ..csv() }, "3 a=1");
+    check(titled, &Layout { skip_lines: Some(0), ..csv() }, "1 Stock report= | 3 a=1");
+    check("a,\n\nb,1\n", &csv(), "1 a= | 3 b=1");
+    check("a\t1\nb\t\"x\ty\"\n", &tsv(), "1 a=1 | skip line 2*--format csv --delimiter tab");
+}
+
+#[test]
 fn a_key_may_start_with_a_hash() {
     check("#f00\tred\n#\thash\n", &tsv(), "warn line 1*--comments | 1 #f00=red | 2 #=hash");
     check("\"# a\",1\n", &csv(), "1 # a=1");
@@ -389,6 +400,7 @@ fn a_doubtful_header_is_reported() {
         ("Prices,March\nsku,price\na,1\n", "warn line 1*title | 2 sku=price | 3 a=1"),
         ("Preise 1,5 kg\nkey;value\na;1,5\n", "stop line 1*--delimiter"),
         ("Report,,\nDate:,today,\n,,\nsku,price,qty\na,1,\n", "warn line 4*skipped | 5 a=1"),
+        ("price,sku\n5,a\n", "warn line 1*--key-column | 2 5=a"),
         ("name,\na,1\n", "warn line 1*title | 2 a=1"),
         ("word,meaning\na,1\nkey,value\n", "warn line 3*--skip-lines | 2 a=1 | 3 key=value"),
         ("id,type,value\na,int,\n", "warn line 1*--value-column value | 2 a=int"),

@@ -49,6 +49,12 @@ pub fn holds_rows(cell: &[u8], delimiter: u8) -> bool {
     lines.peek().is_some() && lines.all(|line| line.contains(&delimiter))
 }
 
+/// Whether the first cell opens a quote that a later cell closes.
+pub fn is_cut_quote(cells: &[Vec<u8>]) -> bool {
+    let [first, rest @ ..] = cells else { return false };
+    first.starts_with(b"\"") && !first.ends_with(b"\"") && rest.iter().any(|cell| cell.ends_with(b"\""))
+}
+
 /// Whether the comma between two cells may be part of a number, as in `19,90`.
 pub fn is_split_number(left: &[u8], right: &[u8]) -> bool {
     left.last().is_some_and(u8::is_ascii_digit) && right.first().is_some_and(u8::is_ascii_digit)

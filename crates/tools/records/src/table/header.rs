@@ -4,7 +4,7 @@ use super::delimiter;
 use super::split::Record;
 use crate::item::{Items, refused};
 use crate::layout::same_name;
-use crate::{Column, Error, Layout, expiry};
+use crate::{Column, Error, Layout, expiry, names};
 
 /// The indexes of the cells with this name. An exact match hides those that differ in case.
 fn named(record: &Record, name: &str) -> Vec<usize> {
@@ -99,6 +99,11 @@ pub fn warn_of_columns(header: &Record, [key, value]: [usize; 2], layout: &Layou
         let why = "the key is the unnamed first column, which may be a row index; pass --key-column and \
                    --value-column, or export from pandas with index=False";
         items.warn(header.line, why);
+    }
+    let is_identifier =
+        |at: usize| header.cells.get(at).is_some_and(|cell| std::str::from_utf8(cell).is_ok_and(names::is_identifier));
+    if !layout.has_columns() && is_identifier(value) && !is_identifier(key) {
+        items.warn(header.line, "the key is column 1, but column 2 is named like one; --key-column chooses");
     }
 }
 

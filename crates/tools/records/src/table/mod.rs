@@ -91,6 +91,7 @@ impl Table {
             return Ok(false);
         };
         if record.is_blank() {
+            self.check_title(&record)?;
             return Ok(true);
         }
         self.comments.check(&record, self.model.is_none())?;
@@ -150,6 +151,15 @@ impl Table {
                 "a CR separates rows here, but other lines end with LF; use one kind of line break".to_owned(),
             );
         }
+        if self.layout.format == Format::Tsv
+            && !self.layout.raw
+            && count > self.needed()
+            && self.columns.iter().any(|&at| doubt::is_cut_quote(&record.cells[at..]))
+        {
+            let why =
+                "a quoted cell has a tab, but quotes are data in TSV; pass --format csv --delimiter tab, or --raw";
+            return Some(why.to_owned());
+        }
         // A spreadsheet pads all rows to the widest, so the model's empty cells do not excuse a stray delimiter.
         let model = self.binding_model().filter(|model| record.width() > model.width().max(self.needed()))?;
         let exceeds_header = self.layout.header && record.width() > model.cells.len();
@@ -185,6 +195,26 @@ impl Table {
                 if !self.layout.header && first.width() > record.cells.len() && self.has_stray_delimiter(first) =>
             {
                 Err(refused(first.line, self.too_wide(first, record)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A spreadsheet pads a title with empty cells, so only the `blank` record below tells it from a key without a value.
+    fn check_title(&self, blank: &Record) -> Result<(), Error> {
+        match &self.model {
+            Some(first)
+                if !self.layout.header
+                    && self.layout.skip_lines.is_none()
+                    && first.width() == 1
+                    && first.line + 1 == blank.line
+                    && blank.cells.len() > 1 =>
+            {
+                let why = format!(
+                    "this is either a title or a key with an empty value; pass --skip-lines {} or --skip-lines 0",
+                    first.line
+                );
+                Err(refused(first.line, why))
             }
             _ => Ok(()),
         }
