@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use drover_client::Versioned;
 use drover_wire::proto::v1::transactions_client::TransactionsClient;
 use futures::channel::mpsc;
 
@@ -80,6 +81,33 @@ async fn feed_read_acknowledges_only_what_its_pipe_has_delivered_and_shows_expir
     assert_eq!(cli.text("feed read f --drain --timeout 1m").await, format!("{written}\tput{fields}"));
     let watch = format!("watch session --initial --after {written} --until {written} --timeout 1m");
     assert_eq!(cli.text(&watch).await, format!("{written}\tinitial{fields}"));
+}
+
+/// The example of docs/using/feeds.md.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_manuals_copy_keeps_the_expiry() {
+    let (_cluster, client, _) = start(one_node()).await;
+    client.put_ttl("files/a", "1", Duration::from_hours(1)).await.unwrap();
+    let mut feed = client.feed(query("copies", "files/").initial()).await.unwrap();
+    let copy = async |batch: &FeedBatch| {
+        let work = |txn: drover_client::Transaction| async move {
+            txn.ack_feed(batch.token.clone());
+            for event in &batch.events {
+                let key = [&b"copies/"[..], &event.key].concat();
+                match event.version.clone() {
+                    Some(Versioned { value, expire_at: Some(at), .. }) => txn.put_until(key, value, at),
+                    Some(Versioned { value, .. }) => txn.put(key, value),
+                    None => txn.delete(key),
+                }
+            }
+            Ok::<_, Error>(())
+        };
+        client.transaction(work).await
+    };
+    feed.with_batch(copy).await.unwrap();
+    let rows = client.batch_get(vec![Bytes::from("files/a"), Bytes::from("copies/files/a")], None).await.unwrap();
+    let expiries = Vec::from_iter(rows.versions.into_iter().map(|row| row.unwrap().expire_at.unwrap()));
+    assert_eq!(expiries[0], expiries[1]);
 }
 
 /// One stream of `Run`.
