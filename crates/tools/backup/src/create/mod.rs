@@ -118,9 +118,9 @@ impl Runner {
     /// is too old for `default`, it holds the prefix's keyspace, whose history another hold may have kept.
     async fn set_hold(&self, job: &BackupJob, from: Option<Timestamp>) -> Result<Timestamp> {
         let name = job.id.hold();
-        let is_only_default = job.keyspace.is_some() && job.has_default();
+        let is_part_of_default = job.has_default() && job.range != Interval::all();
         let error = match self.cluster.set_hold(job.keyspace.as_deref().as_slice(), &name, from, MIN_LEASE).await {
-            Err(error) if error.reason == Reason::SnapshotTooOld && is_only_default => error,
+            Err(error) if error.reason == Reason::SnapshotTooOld && is_part_of_default => error,
             result => return Ok(result?),
         };
         let mut forwarded = self.cluster.keyspaces().await?.named.into_iter().filter(|one| one.is_forwarded());
