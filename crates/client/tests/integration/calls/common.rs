@@ -9,6 +9,7 @@ use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_server::{Cluster, ClusterServer};
 use drover_wire::proto::v1::compat_server::{Compat, CompatServer};
 use drover_wire::proto::v1::distribution_server::{Distribution, DistributionServer};
+use drover_wire::proto::v1::history_server::{History, HistoryServer};
 use drover_wire::proto::v1::kv_server::{Kv, KvServer};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::session_call::Call;
@@ -126,6 +127,7 @@ impl Server {
                 .add_service(DistributionServer::new(cluster.clone()))
                 .add_service(CompatServer::new(cluster.clone()))
                 .add_service(TxnServer::new(cluster.clone()))
+                .add_service(HistoryServer::new(cluster.clone()))
                 .add_service(ClusterServer::new(cluster))
                 .serve_with_incoming(incoming);
             tokio::select! {
@@ -244,6 +246,16 @@ impl MockCluster {
     fn compat(&self) -> Result<Response<CompatResponse>, Status> {
         let outcome = self.admin.outcome.ok_or_else(|| self.admin.refusal.clone())?;
         Ok(Response::new(CompatResponse { outcome, ..CompatResponse::default() }))
+    }
+}
+
+/// A watch needs the history for its positions.
+#[tonic::async_trait]
+impl History for MockCluster {
+    async fn get_history(&self, _: Request<GetHistoryRequest>) -> Result<Response<ClusterHistory>, Status> {
+        let cluster_id = "01".repeat(16);
+        let id = Some("02".repeat(16));
+        Ok(Response::new(ClusterHistory { cluster_id, id, ancestors: Vec::new() }))
     }
 }
 

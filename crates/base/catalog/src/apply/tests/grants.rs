@@ -23,9 +23,10 @@ fn complete(world: &mut World, id: u32) {
     world.drive_keyspace(id, &[KeyspaceEvent::Pause, KeyspaceEvent::Switch { at: Timestamp::MAX, is_empty: true }]);
 }
 
-/// Keyspace `a` is complete, `b` is switching, and `c` is an alias.
+/// Keyspace `a` is complete, `b` is switching, and `c` is an alias. At this version, their ids count from 1.
 fn world(prefixes: &[&'static str]) -> World {
-    let (mut world, marker) = (World::stable(), || vec![0xff; 17].into());
+    let mut world = World::at_version(Version::new(0, 8));
+    let marker = || vec![0xff; 17].into();
     edit(&mut world, Edit::Create, &Vec::from_iter(prefixes.iter().map(|prefix| read("", prefix)))).unwrap();
     for (name, adopt) in [("a", true), ("b", true), ("c", false)] {
         create(&mut world, name, adopt);

@@ -283,13 +283,21 @@ proptest! {
     }
 }
 
+/// Like [`reserved`], and then upgraded so that commands may have expectations.
+fn upgraded(commands: impl IntoIterator<Item = Command>) -> World {
+    let mut world = reserved(commands);
+    world.register_all(1..=3, crate::features::KEYSPACE_EXPECTATIONS);
+    world.stabilize();
+    world
+}
+
 fn expected(id: u32, state: &str) -> Expected {
     Expected { id: Some(id), state: Some(state.to_owned()) }
 }
 
 #[test]
 fn the_drop_of_an_alias_is_refused_once_the_alias_has_been_adopted() {
-    let mut world = reserved([create("app", "app/", Some(false)), adopt("app", None)]);
+    let mut world = upgraded([create("app", "app/", Some(false)), adopt("app", None)]);
     world.drive_keyspace(1, &ADOPTION);
     world.keyspace(legacy("app", true)).unwrap();
     let refusal = world.keyspace(remove("app").expecting(expected(1, "alias"))).unwrap_err().to_string();
@@ -302,7 +310,7 @@ fn the_drop_of_an_alias_is_refused_once_the_alias_has_been_adopted() {
 
 #[test]
 fn a_command_is_refused_for_another_keyspace_of_the_expected_name() {
-    let mut world = reserved([create("app", "a/", Some(false)), remove("app"), create("app", "b/", Some(false))]);
+    let mut world = upgraded([create("app", "a/", Some(false)), remove("app"), create("app", "b/", Some(false))]);
     for command in [remove("app"), adopt("app", None), legacy("app", false)] {
         let refusal = world.keyspace(command.expecting(expected(1, "alias"))).unwrap_err().to_string();
         assert!(refusal.contains("belongs to keyspace 2, not 1"), "{refusal}");
@@ -312,7 +320,7 @@ fn a_command_is_refused_for_another_keyspace_of_the_expected_name() {
 
 #[test]
 fn an_expectation_needs_a_known_state_a_named_keyspace_and_cluster_version_0_9() {
-    let mut world = reserved([plain("app")]);
+    let mut world = upgraded([plain("app")]);
     let valid = remove("app").expecting(expected(1, "complete"));
     for command in [
         remove("app").expecting(expected(1, "done")),
