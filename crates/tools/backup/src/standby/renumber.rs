@@ -6,16 +6,22 @@
 
 use drover_catalog::features;
 use drover_catalog::keyspace::MAX_KEYSPACES;
+use drover_catalog::standby::MAX_POSITION_BYTES;
 use drover_client::Interval;
 
 use super::claim::Claim;
 use crate::cluster::retry;
 use crate::plan::staging::{Staged, misnumbered};
+use crate::plan::standby::Position;
 use crate::{BackupJob, Cluster, Connection, Keyspace, Result, Settings};
+
+/// Ends the warning of a standby that keeps its ids.
+const RISK: &str =
+    "the source's keyspace ids may belong to other keyspaces here: restart the gRPC clients that keep one";
 
 impl Claim {
     /// Renumbers the keyspaces that need it. The last round must have ended. Returns a warning if the cluster version
-    /// does not allow it.
+    /// or the size of the position does not allow it.
     pub async fn renumber(&mut self) -> Result<Option<String>> {
         loop {
             let found = self.connection.keyspaces().await?.named;
@@ -24,38 +30,48 @@ impl Claim {
                 return Ok(None);
             }
             if self.connection.version().await? < Some(features::RANDOM_KEYSPACE_IDS) {
-                return Ok(Some(
-                    "below cluster version 0.9, the source's keyspace ids may belong to other keyspaces here: restart \
-                     the gRPC clients that keep one"
-                        .to_owned(),
-                ));
+                return Ok(Some(format!("below cluster version 0.9, {RISK}")));
             }
             // Each needs a staging keyspace.
             keyspaces.truncate(MAX_KEYSPACES.saturating_sub(self.applied()?.keyspaces.len()).max(1));
-            self.stage(keyspaces).await?;
+            let applied = self.applied()?;
+            let stage = |(number, one): (usize, &Keyspace)| {
+                Staged::new(applied, number, Some(one.name.clone()), Interval::all())
+            };
+            let staged: Vec<Staged> = keyspaces.iter().enumerate().map(stage).collect();
+            // Failing here would keep the standby from ever being promoted.
+            if self.position_with(&staged).await?.encode().len() > MAX_POSITION_BYTES {
+                return Ok(Some(format!("the standby has too many users, roles and tokens to change ids, so {RISK}")));
+            }
+            self.stage(&keyspaces, &staged).await?;
             self.finish().await?;
         }
     }
 
-    /// Copies the rows of `keyspaces` aside, and commits to putting them back.
-    async fn stage(&mut self, keyspaces: Vec<Keyspace>) -> Result<()> {
+    /// Copies the rows of `keyspaces` into their `staged` ones, and commits to putting them back.
+    async fn stage(&mut self, keyspaces: &[Keyspace], staged: &[Staged]) -> Result<()> {
         self.is_spent = true;
-        let mut staged = Vec::new();
-        for Keyspace { name, .. } in keyspaces {
-            let one = Staged::new(self.applied()?, staged.len(), Some(name.clone()), Interval::all());
+        for (old, one) in keyspaces.iter().zip(staged) {
             self.connection.set_up_keyspace(&Keyspace { name: one.keyspace.clone(), ..Keyspace::default() }).await?;
-            self.connection.copy_rows(&name, &one.keyspace, &one.keys).await?;
-            staged.push(one);
+            self.connection.copy_rows(&old.name, &one.keyspace, &one.keys).await?;
         }
-        let mut settings = self.connection.settings().await?;
-        self.connection.limits().await?.add_to(&mut settings);
-        self.position.staged = Some(staged);
-        self.position.renumbering = Some(settings);
-        // If a recovery of the standby voids this position, the next round must import the grants and quotas again.
-        self.position.imported.checksum = 0;
+        // Read the settings again, because an operator may have changed them during the copy.
+        self.position = self.position_with(staged).await?;
         // The new keyspaces would look empty at the held snapshot.
         self.progress.consistent_at = None;
         self.record().await
+    }
+
+    /// The position from which any follower can put the `staged` rows and the present settings back.
+    async fn position_with(&self, staged: &[Staged]) -> Result<Position> {
+        let mut settings = self.connection.settings().await?;
+        self.connection.limits().await?.add_to(&mut settings);
+        let mut position = self.position.clone();
+        position.staged = Some(staged.to_vec());
+        position.renumbering = Some(settings);
+        // If a recovery of the standby voids this position, the next round must import the grants and quotas again.
+        position.imported.checksum = 0;
+        Ok(position)
     }
 }
 
