@@ -7,4 +7,5 @@ pub use drover_front::fuzzing::*;
 pub use drover_kit::socket::fuzzing::*;
 
 pub use crate::admin::fuzzing::{http_input, http_inputs};
-pub use crate::services::fuzzing::{session_message, timeout_header, timeout_headers, unary_request, unary_requests};
+pub use crate::grpc::fuzzing::session_message;
+pub use crate::services::fuzzing::{timeout_header, timeout_headers, unary_request, unary_requests};

@@ -15,11 +15,13 @@
 mod call;
 mod connection;
 mod direct;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod inbound;
 mod lists;
 mod outbound;
 mod peer;
-pub(crate) mod session_calls;
+mod session_calls;
 
 use std::sync::Arc;
 

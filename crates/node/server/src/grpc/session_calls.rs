@@ -78,7 +78,7 @@ fn decode(limit: &ListLimit, shape: Shape<'_>, call: Bytes, charge: Received) ->
 }
 
 /// Removes the first call from an encoded `SessionRequest`, and any unknown fields before it.
-pub(crate) fn next_call<'a>(message: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Status> {
+pub(super) fn next_call<'a>(message: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Status> {
     while let Some(field) = next_field(message).map_err(unread::malformed)? {
         match field {
             (CALLS_FIELD, Encoded::Bytes(call)) => return Ok(Some(call)),

@@ -11,7 +11,6 @@ use drover_types::{
 };
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::run_request::Step;
-use drover_wire::proto::v1::session_call::Call;
 use drover_wire::{Request, WireError, decode_key_range, decode_mutation, decode_reservation};
 use prost::Message;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -24,8 +23,6 @@ use super::command::{actor, request_id};
 use super::jobs::filter::{JobFilter, decode_token, encode_token};
 use super::keyspaces::change::Change;
 use super::{auth, feeds, history, jobs, last_backups, merge, txn};
-use crate::access::shape_of;
-use crate::grpc::session_calls::next_call;
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -44,26 +41,6 @@ pub fn timeout_header(bytes: &[u8]) -> bool {
 /// Seeds for [`timeout_header`].
 pub fn timeout_headers() -> Vec<Vec<u8>> {
     ["5S", "20m", "99999999H", "1M", "7u", "00000000n"].map(|text| text.as_bytes().to_vec()).into()
-}
-
-/// Decodes a message of a session call by call, as the port does.
-///
-/// # Panics
-/// If the result differs from that of decoding it as a whole, or the count of its list items is too low.
-pub fn session_message(bytes: &[u8]) -> Option<v1::SessionRequest> {
-    let mut rest = bytes;
-    let calls = std::iter::from_fn(|| next_call(&mut rest).transpose());
-    let calls: Option<Vec<_>> = calls.map(|call| v1::SessionCall::decode(call.ok()?).ok()).collect();
-    let counted = shape_of(".drover.v1.SessionRequest").count_items(bytes, usize::MAX);
-    let whole = v1::SessionRequest::decode(bytes).ok()?;
-    assert_eq!(calls.as_ref(), Some(&whole.calls));
-    let items = whole.calls.iter().map(|call| match &call.call {
-        Some(Call::BatchGet(get)) => 1 + get.keys.len(),
-        Some(Call::Commit(commit)) => 1 + commit.mutations.len() + commit.read_keys.len() + commit.read_ranges.len(),
-        _ => 1,
-    });
-    assert!(counted.expect("the message is valid") >= items.sum::<usize>());
-    Some(whole)
 }
 
 /// The id of the cluster that receives the fuzzed requests.

@@ -54,6 +54,7 @@ use super::peers::PeerService;
 use super::reversion::Reversion;
 use super::{NodeError, VersionFloor, catalog, millis};
 use crate::planner::PlannerDriver;
+use crate::status::resources::sizing;
 use crate::status::{Faults, Nodes};
 
 /// The components that replicas share with the rest of the node.
@@ -167,7 +168,7 @@ impl Replicas {
             sharing: Arc::new(Sharing::new(&options)),
             options,
             has_short_log: config.has_short_log(),
-            log_index_bytes: config.log_index_bytes(&crate::start::machine()),
+            log_index_bytes: config.log_index_bytes(&sizing::machine()),
             oracle: OracleOptions {
                 ceiling_ahead_ms: millis(config.oracle.ceiling_ahead),
                 max_clock_step_ms: millis(config.oracle.max_clock_step),
