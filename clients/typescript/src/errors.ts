@@ -80,12 +80,20 @@ export function definite(reason: string, message: string, detail?: string): Defi
   return new kind(reason, message, { detail });
 }
 
+/** Ends the message of a request that ran out of time without any effect. */
+export const NONE_APPLIED = ", of which none applied";
+
 /** Makes an error the unknown outcome of a write. Any other than a `DroverError` is the reason of an `AbortSignal`. */
 export function unknownOutcome(cause: unknown, settlement?: Settlement): UnknownOutcomeError {
   const failed = cause instanceof DroverError ? cause : cancelled(cause);
+  // A definite failure is that of the request that asked for the outcome. It must not read as a verdict on the write.
+  const message =
+    failed instanceof DefiniteError
+      ? `could not learn the outcome (${messageOf(failed).replace(NONE_APPLIED, "")})`
+      : messageOf(failed);
   const advice = `the write may have applied: ${settlement ? "pass this error to Client.settle" : "repeat the call"}`;
   const options = { detail: failed.detail, ...("cause" in failed && { cause: failed.cause }) };
-  const error = new UnknownOutcomeError(failed.reason, `${messageOf(failed)}; ${advice}`, options);
+  const error = new UnknownOutcomeError(failed.reason, `${message}; ${advice}`, options);
   // It has the write's key, which a logger should not print.
   return Object.defineProperty(error, "settlement", { value: settlement, enumerable: false });
 }

@@ -4,7 +4,7 @@
  * Once one attempt of a write has an unknown outcome, so has the write, until a result comes from the group's log.
  */
 
-import { type DroverError, UnknownOutcomeError, definite } from "./errors.ts";
+import { type DroverError, NONE_APPLIED, UnknownOutcomeError, definite } from "./errors.ts";
 import type { Failure } from "./failure.ts";
 
 /** If definite, these hold for all earlier attempts too. */
@@ -69,7 +69,7 @@ export class Retry {
     const cause = this.#lostMajority ?? (this.#isUnknown ? last : (this.#refusal ?? last));
     const message = `${cause.message}; ran out of time after ${this.attempts} attempt(s)`;
     if (this.#isUnknown) return this.#error("TIMEOUT_INDEFINITE", message, cause.traits.detail);
-    return definite(this.#refusal?.reason ?? "TIMEOUT", `${message}, of which none applied`, cause.traits.detail);
+    return definite(this.#refusal?.reason ?? "TIMEOUT", message + NONE_APPLIED, cause.traits.detail);
   }
 
   #error(reason: string, message: string, detail: string | undefined): DroverError {

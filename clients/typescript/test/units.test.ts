@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import { toSpan } from "../src/data.ts";
 import { toAddresses } from "../src/endpoints.ts";
-import { DefiniteError, UnknownOutcomeError } from "../src/errors.ts";
+import { DefiniteError, UnknownOutcomeError, unknownOutcome } from "../src/errors.ts";
 import { Failure } from "../src/failure.ts";
 import { ListRoutesResponseSchema } from "../src/generated/drover/v1/distribution_pb.ts";
 import { Keyspace_State } from "../src/generated/drover/v1/keyspaces_pb.ts";
@@ -53,6 +53,15 @@ test("a write stays unknown after one unknown attempt, unless a refusal covers a
     assert(error instanceof kind, reason);
     assert.equal(error.reason, reason);
   }
+});
+
+test("a failure to learn the outcome of a write does not say that nothing applied", () => {
+  const failed = errorAfter(false, [new Failure("UNAVAILABLE", "refused")], 0);
+  assert.match(String(failed), /of which none applied$/);
+  assert.match(
+    unknownOutcome(failed).message,
+    /: could not learn the outcome \(refused; ran out of time after \d+ attempt\(s\)\); the write may have applied/,
+  );
 });
 
 test("messages survive any division into chunks", () => {
