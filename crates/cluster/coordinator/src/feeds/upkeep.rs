@@ -112,6 +112,10 @@ impl Coordinator {
     /// `FEED_BROKEN` or `FEED_NOT_FOUND`, or if the catalog cannot be read.
     pub fn check_feed<'a>(self: &'a Arc<Self>, feed: &'a Feed, deadline: Instant) -> BoxFuture<'a, Result<(), Error>> {
         async move {
+            // The feeds that a cluster inherits all have one id, so a lookup could find another.
+            if let Some(why) = &feed.broken {
+                return Err(broken(feed, why));
+            }
             self.check_live(&[feed.id], deadline).await?;
             let routes = self.confirmed_routes(deadline).await?;
             self.obstacle(&routes, feed, feed.at, false, deadline).await?.map_or(Ok(()), |why| Err(broken(feed, why)))

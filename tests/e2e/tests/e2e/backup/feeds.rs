@@ -23,6 +23,7 @@ async fn a_revert_and_an_own_restore_are_changes_and_another_cluster_gets_the_fe
     target.run(&["restore REPO"]).await;
     assert_eq!(end_of(&mut local).await.detail(), Some(&Detail::FeedBroken));
     assert_eq!(detail(target.client.feed(query("kept", "")).await), Detail::FeedBroken);
+    target.expect("feed read kept --drain", 4, "run `drover feed drop kept`").await;
 
     source.cluster.kill_all().unwrap();
     apply_and_start(&source.cluster, &plan(&source.cluster, &[1]).await).await;
