@@ -13,10 +13,15 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 use super::{malformed, mistyped, too_large, unexpected};
 use crate::dynamotypes::error::{Error, excerpt, invalid, invalid_parameter};
 use crate::dynamotypes::value::{CONTAINER_BYTES, MAX_NESTING, TOO_DEEP};
-use crate::dynamotypes::{Item, Value};
+use crate::dynamotypes::{Item, MAX_ITEM_BYTES, Value};
+
+/// As many maps as fit in an item. A map takes over a hundred times its size in memory, so the larger size limit of
+/// expression values must not allow more.
+const MAX_MAPS: usize = MAX_ITEM_BYTES / CONTAINER_BYTES + 1;
 
 pub(super) fn read<'de>(input: impl Deserializer<'de>, shape: Shape, max_bytes: usize) -> Result<Value, Error> {
-    let state = State { spare_bytes: Cell::new(max_bytes + CONTAINER_BYTES), error: Cell::new(None) };
+    let state =
+        State { spare_bytes: Cell::new(max_bytes + CONTAINER_BYTES), maps: Cell::new(0), error: Cell::new(None) };
     let value = Reader { state: &state, shape, level: usize::from(shape == Shape::Typed) }.deserialize(input);
     value.map_err(|error| state.error.take().unwrap_or_else(|| malformed(error)))
 }
@@ -44,6 +49,8 @@ struct State {
     /// What is left of the size limit. Containers and their elements count against it while they are read, so oversized
     /// input fails before it takes much memory.
     spare_bytes: Cell<usize>,
+    /// How many maps have been read.
+    maps: Cell<usize>,
     /// Why the reader stopped. It is kept here because serde's error type cannot carry it.
     error: Cell<Option<Error>>,
 }
@@ -200,6 +207,10 @@ impl<'de> Visitor<'de> for Reader<'_> {
             Shape::M => {
                 let mut map = Item::new();
                 self.spend(CONTAINER_BYTES)?;
+                self.state.maps.update(|maps| maps + 1);
+                if self.state.maps.get() > MAX_MAPS {
+                    return self.check(Err(too_large()));
+                }
                 while let Some(name) = input.next_key()? {
                     self.spend(1)?;
                     map.insert(name, input.next_value_seed(self.element())?);
@@ -240,4 +251,20 @@ impl<'de> Visitor<'de> for Nullable<'_> {
 
 fn binary(text: &str) -> Result<Vec<u8>, Error> {
     BASE64_STANDARD.decode(text).map_err(|error| Error::Serialization(format!("Invalid Base64: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{MAX_VALUES_BYTES, map_from_text};
+    use super::*;
+
+    #[test]
+    fn expression_values_may_have_no_more_maps_than_an_item() {
+        let read = |maps| {
+            let list = vec![r#"{"M":{}}"#; maps].join(",");
+            map_from_text(&format!(r#"{{":v":{{"L":[{list}]}}}}"#), MAX_VALUES_BYTES)
+        };
+        assert!(read(MAX_MAPS - 1).is_ok());
+        assert!(read(MAX_MAPS).is_err());
+    }
 }
