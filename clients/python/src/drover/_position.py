@@ -19,7 +19,7 @@ class Position:
 
     @staticmethod
     def parse(text: str) -> "Position":
-        match = _TEXT.fullmatch(text)
+        match = _TEXT.fullmatch(text.strip())
         if not match or int(match[2]) >> _LOGICAL_BITS:
             raise ValueError(
                 f"after={text!r} is not the position of a watch; nothing was sent; pass watch.position whole, or "
