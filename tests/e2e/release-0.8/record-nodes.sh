@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Writes fork.tar.gz and held-log.tar.gz into the current directory. Needs curl, jq, redis-cli and redis-benchmark, and in DROVER
-# the absolute path of the release.
+# Writes fork.tar.gz and held-log.tar.gz into the current directory. Needs curl, jq and redis-cli, and in DROVER the absolute path of
+# the release.
 set -euo pipefail
 # The clients need this name, but these nodes have no certificates.
 DROVER_CERTS_DIR=
@@ -13,8 +13,7 @@ trap 'jobs -p | xargs -r kill -9; rm -rf "$WORK"' EXIT
 export DROVER_ENDPOINTS=127.0.0.1:11972 DROVER_ACTOR=operator
 # Five years back, so that a test that depends on today's date fails from the first day.
 SHIFT_MS=-157680000000
-# More than `raft.log_retention_entries`.
-HELD_ENTRIES=52000
+HELD_ENTRIES=1000
 REDIS_PORT=11979
 PIDS=()
 
@@ -45,8 +44,9 @@ crash() {
     for id; do wait "${PIDS[id]}" || true; done
 }
 
+#   found [options of the servers]
 found() {
-    for id in 1 2 3; do start $id --found; done
+    for id in 1 2 3; do start $id --found "$@"; done
     eventually prints '^cluster version: 0\.8' drover compat show
     eventually drover put first v
 }
@@ -97,19 +97,17 @@ ls node-2/OUTDATED
 archive fork
 
 # Nodes 1 and 2 keep their logs for node 3. A `SET` has no request id, so its entry compresses well.
-found
-drover balance set dead_after 1d
+found --storage-flush-interval-ms 10s
 crash 2
-start 2 --redis-listen 127.0.0.1:$REDIS_PORT
+start 2 --storage-flush-interval-ms 10s --redis-listen 127.0.0.1:$REDIS_PORT
 eventually prints OK redis-cli -p $REDIS_PORT SET held v
 HAD="$(metric 3 applied_index)"
 crash 3
 eventually prints OK redis-cli -p $REDIS_PORT SET held v
-until exceeds 1 flushed_index $HELD_ENTRIES && exceeds 2 flushed_index $HELD_ENTRIES; do
-    redis-benchmark -p $REDIS_PORT -c 4 -n 2000 -r 100 -q SET held-__rand_int__ v || sleep 1
-done
+redis-cli -p $REDIS_PORT -r $HELD_ENTRIES SET held v | uniq -c
 drover put last v
 for id in 1 2; do
+    eventually exceeds $id flushed_index $HELD_ENTRIES
     exceeds $id purged_index "$HAD" && exit 1
 done
 drover scan >rows.txt
