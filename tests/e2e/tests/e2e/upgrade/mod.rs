@@ -130,10 +130,12 @@ async fn use_feed(cluster: &Cluster, round: u64) {
         assert_eq!(result.code, 0, "{}", result.err);
         result.out
     };
-    assert_eq!(drain().await, "");
+    let left = drain().await;
+    assert_eq!(left.lines().count(), usize::from(round > 1), "only the last round's delete is left: {left}");
     cli.text(&format!("--timeout 1m put round {round} --keyspace app1")).await;
     let changes = drain().await;
     assert!(changes.lines().count() == 1 && changes.ends_with(&format!("round\t{round}\n")), "{changes}");
+    cli.text("--timeout 1m del round --keyspace app1").await;
 }
 
 /// A binary (`None` is this build) and its version.
