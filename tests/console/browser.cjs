@@ -48,7 +48,7 @@ exports.launch = (certificate, env = process.env) => {
 /** Serves the console's files from this checkout instead of the node. */
 exports.useCheckout = async (page) => {
   await page.route("**/console/**", (route) =>
-    route.fulfill({ path: join(__dirname, "../../crates/node/server", new URL(route.request().url()).pathname) }),
+    route.fulfill({ path: join(__dirname, "../../crates/server", new URL(route.request().url()).pathname) }),
   );
 };
 

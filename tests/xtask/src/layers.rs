@@ -47,7 +47,7 @@ fn cyclic(mut modules: Imports) -> Imports {
 
 #[test]
 fn the_servers_modules_import_each_other_in_one_direction() {
-    let paths = fs::read_dir(root().join("crates/node/server/src")).unwrap().map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(root().join("crates/server/src")).unwrap().map(|entry| entry.unwrap().path());
     let mut modules: Imports =
         paths.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_owned(), imports_below(&path, 1))).collect();
     assert_eq!(cyclic(modules.clone()), Imports::new());
@@ -61,13 +61,13 @@ fn the_servers_modules_import_each_other_in_one_direction() {
 /// The crates of Drover's own gRPC, which nodes also speak among themselves.
 const NATIVE: [&str; 7] = ["client", "coordinator", "migrator", "seams", "tls", "transport", "wire"];
 /// The folders of `crates/`, lowest first.
-const LAYERS: [&str; 6] = ["base", "storage", "cluster", "node", "ports", "tools"];
+const LAYERS: [&str; 7] = ["base", "storage", "cluster", "node", "ports", "server", "tools"];
 
-/// The position of a crate in [`LAYERS`]. The server starts the ports, and the two public libraries use only `base`.
+/// The position of a crate in [`LAYERS`]. The two public libraries use only `base`.
 fn rank(package: &str) -> usize {
     let directory = directory(package);
     let layer = match package {
-        "drover-server" => "ports",
+        "drover-server" => "server",
         "drover-client" | "drover-journal" => "base",
         "drover" => "tools",
         _ => directory.parent().unwrap().file_name().unwrap().to_str().unwrap(),

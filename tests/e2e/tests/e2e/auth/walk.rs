@@ -76,7 +76,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         ("Keyspaces", "SetLegacy" | "Drop" | "CreateServed" | "Attach" | "Detach" | "SetHistory") => "admin root node",
         ("Keyspaces", "ChangeStandby" | "SetWrites") => "admin root node",
         ("Internal", _) | ("Cluster", "RegisterNode") => "node",
-        _ => panic!("who may call {service}/{method}? Add it here, and to crates/node/server/src/access/rules.rs"),
+        _ => panic!("who may call {service}/{method}? Add it here, and to crates/server/src/access/rules.rs"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Serves the files of `crates/node/server/console/` from the binary.
+//! Serves the files of `crates/server/console/` from the binary.
 
 use axum::extract::Path;
 use axum::http::header;

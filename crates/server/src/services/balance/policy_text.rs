@@ -84,7 +84,7 @@ mod tests {
             let row = format!("| `{}` | `{}` |", setting.name(), format(setting, default));
             assert!(
                 [PolicySetting::Mode, PolicySetting::GroupBytes].contains(&setting)
-                    || include_str!("../../../../../../docs/operating/balancing.md").contains(&row),
+                    || include_str!("../../../../../docs/operating/balancing.md").contains(&row),
                 "{row}"
             );
         }
