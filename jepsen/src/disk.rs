@@ -53,7 +53,8 @@ impl Disks {
     }
 
     fn mount(&self, node: u64) -> Result<()> {
-        let (image, point) = (self.image(node).display().to_string(), self.mount_point(node).display().to_string());
+        let image = self.image(node).display().to_string();
+        let point = self.mount_point(node).display().to_string();
         sh("mount", &["-o", "loop", &image, &point])
     }
 
@@ -73,7 +74,8 @@ impl Disks {
     /// # Errors
     /// If it cannot be mounted.
     pub fn replug(&self, node: u64) -> Result<()> {
-        let (point, image) = (self.mount_point(node), self.image(node));
+        let point = self.mount_point(node);
+        let image = self.image(node);
         let unmount = || sh("umount", &[&point.to_string_lossy()]);
         unmount()?;
         self.mount(node)?;

@@ -189,7 +189,9 @@ mod tests {
 
     /// The keywords of a line, without their colons.
     fn keywords(line: &str) -> Vec<String> {
-        let (mut outside, mut signs, mut is_text) = (String::new(), line.chars(), false);
+        let mut outside = String::new();
+        let mut signs = line.chars();
+        let mut is_text = false;
         while let Some(c) = signs.next() {
             match c {
                 '"' => is_text = !is_text,

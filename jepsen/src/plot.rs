@@ -57,7 +57,8 @@ impl Canvas {
     fn new(title: &str, history: &[Event]) -> Self {
         let end = history.last().map_or(1, |event| event.time.max(1));
         let mut out = String::new();
-        let (width, height) = (WIDTH + LEFT + 20.0, HEIGHT + TOP + 60.0);
+        let width = WIDTH + LEFT + 20.0;
+        let height = HEIGHT + TOP + 60.0;
         let _ = write!(
             out,
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" font-family=\"sans-serif\" \
@@ -91,8 +92,10 @@ impl Canvas {
         let share = HEIGHT / names.len().max(1) as f64;
         for band in &bands {
             let row = names.iter().position(|name| *name == band.name).unwrap_or(0);
-            let (from, to) = (self.x(band.from), self.x(band.to));
-            let (y, colour) = (TOP + share * row as f64, COLOURS[row % COLOURS.len()]);
+            let from = self.x(band.from);
+            let to = self.x(band.to);
+            let y = TOP + share * row as f64;
+            let colour = COLOURS[row % COLOURS.len()];
             let _ = write!(
                 self.out,
                 "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{:.1}\" height=\"{share:.1}\" fill=\"{colour}\" opacity=\"0.13\">\
@@ -102,7 +105,8 @@ impl Canvas {
             );
         }
         for (row, name) in names.iter().enumerate() {
-            let (x, y) = (LEFT + 4.0, TOP + share * row as f64 + 12.0);
+            let x = LEFT + 4.0;
+            let y = TOP + share * row as f64 + 12.0;
             let colour = COLOURS[row % COLOURS.len()];
             let _ = write!(self.out, "<text x=\"{x}\" y=\"{y:.1}\" fill=\"{colour}\">{name}</text>");
         }
@@ -110,7 +114,8 @@ impl Canvas {
 
     fn legend(&mut self) {
         for (n, (kind, colour)) in KINDS.iter().enumerate() {
-            let (x, y) = (LEFT + 90.0 * n as f64, TOP + HEIGHT + 40.0);
+            let x = LEFT + 90.0 * n as f64;
+            let y = TOP + HEIGHT + 40.0;
             let _ = write!(
                 self.out,
                 "<rect x=\"{x}\" y=\"{}\" width=\"9\" height=\"9\" fill=\"{colour}\"/><text x=\"{}\" y=\"{y}\">{}</text>",
@@ -155,7 +160,8 @@ pub fn latency(history: &[Event]) -> String {
     for op in ops.iter().step_by(every) {
         let Some(end) = op.end else { continue };
         let ms = (end.time - op.invoke.time) as f64 / 1e6;
-        let (x, y) = (canvas.x(op.invoke.time), y(ms));
+        let x = canvas.x(op.invoke.time);
+        let y = y(ms);
         let colour = colour(end.kind);
         let _ = write!(canvas.out, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"1.6\" fill=\"{colour}\" opacity=\"0.7\"/>");
     }

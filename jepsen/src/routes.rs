@@ -198,7 +198,8 @@ impl WatchedMap {
                 if part.more {
                     return Ok(false);
                 }
-                (self.version, self.routes) = (part.version, std::mem::take(&mut self.parts));
+                self.version = part.version;
+                self.routes = std::mem::take(&mut self.parts);
             }
             Some(RouteEventKind::Delta(delta)) => {
                 if delta.version != self.version + 1 {
@@ -220,7 +221,8 @@ impl WatchedMap {
 pub async fn watch(gateways: Vec<Client>, prefix: &'static str, maps: Arc<Maps>, stop: CancellationToken) {
     let mut watchers = JoinSet::new();
     for (node, gateway) in (1..).zip(gateways) {
-        let (maps, stop) = (Arc::clone(&maps), stop.clone());
+        let maps = Arc::clone(&maps);
+        let stop = stop.clone();
         maps.register(node);
         watchers.spawn(async move {
             let gateway = gateway.with_deadline(REQUEST_TIMEOUT);
@@ -295,7 +297,8 @@ mod tests {
             (delta(6, vec![1], vec![route(2, "", Some("t"))]), Ok(true), 2),
             (delta(8, vec![], vec![]), Err(()), 2),
         ];
-        let (mut watched, maps) = (WatchedMap::default(), Maps::default());
+        let mut watched = WatchedMap::default();
+        let maps = Maps::default();
         for (step, (event, expect, routes)) in table.into_iter().enumerate() {
             if step == 1 {
                 assert_eq!(watched.resume(), None);

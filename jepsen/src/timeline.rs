@@ -37,7 +37,8 @@ fn drawn(ops: &[Op<'_>], named: &BTreeSet<u64>) -> BTreeSet<usize> {
 
 /// Renders an operation as a bar that ends at `until`, with an anchor for each event.
 fn bar(op: &Op<'_>, until: u64, column: usize, is_found: bool) -> String {
-    let (top, height) = (millis(op.invoke.time) * SCALE, (millis(until - op.invoke.time) * SCALE).max(9.0));
+    let top = millis(op.invoke.time) * SCALE;
+    let height = (millis(until - op.invoke.time) * SCALE).max(9.0);
     let value = |event: &Event| event.value.to_string().chars().take(400).collect::<String>();
     let came = op.end.map_or_else(String::new, |end| {
         format!(" → {}{}", value(end), end.error.as_ref().map_or_else(String::new, |why| format!(" ({why})")))

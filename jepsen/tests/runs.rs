@@ -16,7 +16,8 @@ fn text(output: &Output) -> String {
 }
 
 fn run(store: &Path, more: &[&str]) -> (Output, PathBuf) {
-    let (drover, store) = (drover_binary().expect("a server").display().to_string(), store.display().to_string());
+    let drover = drover_binary().expect("a server").display().to_string();
+    let store = store.display().to_string();
     let fixed = ["run", "--drover", &drover, "--store", &store, "--work", &store, "--seed", "3", "--rate", "80"];
     let output = harness(&[&fixed[..], more].concat());
     let dir = String::from_utf8_lossy(&output.stdout).lines().last().map(PathBuf::from);
@@ -136,7 +137,8 @@ fn made_by(pid: u32) -> String {
 #[test]
 fn the_next_run_cleans_up_after_a_killed_one() {
     let store = tempfile::tempdir().unwrap();
-    let (drover, at) = (drover_binary().unwrap().display().to_string(), store.path().display().to_string());
+    let drover = drover_binary().unwrap().display().to_string();
+    let at = store.path().display().to_string();
     let mut killed = Command::new(env!("CARGO_BIN_EXE_drover-jepsen"))
         .args(["run", "--drover", &drover, "--store", &at, "--work", &at, "--workload", "set", "--nodes", "3"])
         .args(["--time", "600"])

@@ -10,7 +10,8 @@ const BODY: &str = r#" { Err(tonic::Status::unimplemented("this server does not 
 
 /// Rewrites a file that tonic has generated.
 pub fn add(file: &Path) -> io::Result<()> {
-    let (mut output, mut is_in_signature) = (String::new(), false);
+    let mut output = String::new();
+    let mut is_in_signature = false;
     for line in fs::read_to_string(file)?.lines() {
         // The only other asynchronous functions are those of the clients, which start with `pub`.
         is_in_signature |= line.trim_start().starts_with("async fn ");

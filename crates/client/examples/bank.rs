@@ -23,7 +23,8 @@ async fn balance(txn: &Transaction, n: u64) -> Result<u64, Error> {
 async fn transfer(client: &Client, from: u64, to: u64, amount: u64) -> Result<bool, Error> {
     client
         .transaction(|txn| async move {
-            let (have, theirs) = (balance(&txn, from).await?, balance(&txn, to).await?);
+            let have = balance(&txn, from).await?;
+            let theirs = balance(&txn, to).await?;
             if have < amount || from == to {
                 return Ok(false);
             }
@@ -49,7 +50,8 @@ async fn main() -> anyhow::Result<()> {
         tokio::spawn(async move {
             let mut moved = 0;
             for n in 0..20 {
-                let (from, to) = ((task * 7 + n * 3) % ACCOUNTS, (task * 5 + n * 11) % ACCOUNTS);
+                let from = (task * 7 + n * 3) % ACCOUNTS;
+                let to = (task * 5 + n * 11) % ACCOUNTS;
                 moved += u64::from(transfer(&client, from, to, 1 + n).await?);
             }
             Ok::<u64, Error>(moved)

@@ -46,10 +46,12 @@ impl Changes {
     }
 
     async fn fetch(&self) -> Result<ChangesPage, Error> {
-        let (inner, due) = (&self.client.inner, self.client.due());
+        let inner = &self.client.inner;
+        let due = self.client.due();
         inner.check_snapshot(Some(self.query.after))?;
         let remaining = || due.saturating_duration_since(Instant::now());
-        let (mut history, mut failed) = (History::default(), None::<Arc<Node>>);
+        let mut history = History::default();
+        let mut failed = None::<Arc<Node>>;
         let key = self.client.route_key(self.query.next_key());
         loop {
             let node = inner.pick(&key, failed.as_ref())?;

@@ -253,7 +253,8 @@ impl Client {
             return Err(Error::definite(Reason::InvalidArgument, message));
         }
         self.check(|limits| limits.check_write(&kind))?;
-        let (mut this, foreign_key) = (self.current(), options.idempotency.is_some());
+        let mut this = self.current();
+        let foreign_key = options.idempotency.is_some();
         options.idempotency.iter().try_for_each(|given| this.inner.check_id(&given.key))?;
         let new_key = |client: &Client| client.inner.new_idempotency(self.deadline);
         let mut idempotency =
@@ -263,7 +264,8 @@ impl Client {
             None => Class::BlindWrite,
         };
         let key = if options.cursor.is_empty() { kind.record_key() } else { &options.cursor };
-        let (due, mut key_is_final) = (self.due(), foreign_key);
+        let due = self.due();
+        let mut key_is_final = foreign_key;
         loop {
             let mut call = write_call(&kind, options.cursor.clone(), idempotency.as_ref());
             if let (Call::Settle(settle), Some(idempotency)) = (&mut call, &idempotency) {
@@ -285,7 +287,8 @@ impl Client {
             if error.is_unknown() || key_is_final || learned.is_err() {
                 return Err(error);
             }
-            (key_is_final, idempotency) = (true, Some(new_key(&this)));
+            key_is_final = true;
+            idempotency = Some(new_key(&this));
         }
     }
 

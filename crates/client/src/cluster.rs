@@ -191,7 +191,8 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let (this, due) = (self.current(), self.due());
+        let this = self.current();
+        let due = self.due();
         let mut last = Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed");
         let mut majority = MajorityReport::default();
         let mut queue: VecDeque<_> = this.nodes_in_order().into_iter().map(|node| (node, 1)).collect();
@@ -226,7 +227,8 @@ impl Client {
                 Err(_) => timeout_error(&node, remaining),
             };
             majority.observe(&error);
-            let (retryable, renewed) = (is_retryable(&error), this.inner.caller.has_newer_token(&error, epoch));
+            let retryable = is_retryable(&error);
+            let renewed = this.inner.caller.has_newer_token(&error, epoch);
             if retryable || is_unavailable(error.reason) {
                 node.back_off();
                 node.start_redial(epoch);

@@ -35,7 +35,8 @@ impl ClientBuilder {
     #[must_use]
     pub fn certs_dir(mut self, dir: impl Into<PathBuf>, user: &str) -> Self {
         let files = Files::in_dir(&dir.into(), Some(user));
-        (self.credentials.ca, self.credentials.pair) = (Some(files.ca), files.pair);
+        self.credentials.ca = Some(files.ca);
+        self.credentials.pair = files.pair;
         self
     }
 

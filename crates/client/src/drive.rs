@@ -106,9 +106,11 @@ impl Inner {
     pub(crate) fn new(settings: ClientBuilder, topology: Topology, caller: Caller) -> Self {
         let in_flight = Semaphore::new(settings.max_in_flight);
         let tag = caller.history_id().and_then(|id| id.0.first_chunk().copied()).unwrap_or_else(rand::random);
-        let (topology, refresh) = (ArcSwap::from_pointee(topology), Arc::new(Notify::new()));
-        let (hedge_permits, began, cluster_origin_ms) =
-            (Semaphore::new(MAX_HEDGED_CALLS), Instant::now(), AtomicU64::new(0));
+        let topology = ArcSwap::from_pointee(topology);
+        let refresh = Arc::new(Notify::new());
+        let hedge_permits = Semaphore::new(MAX_HEDGED_CALLS);
+        let began = Instant::now();
+        let cluster_origin_ms = AtomicU64::new(0);
         Self {
             settings,
             topology,
@@ -190,7 +192,8 @@ impl Inner {
             let _permit = self.admit(deadline).await.map_err(not_sent)?;
             let mut history = History { foreign_key, unknown, ..History::default() };
             let mut failed: Option<Arc<Node>> = None;
-            let (mut majority, mut full_disks) = (MajorityReport::default(), 0);
+            let mut majority = MajorityReport::default();
+            let mut full_disks = 0;
             loop {
                 let node = self.pick(&key, failed.as_ref());
                 let node = node.map_err(|error| final_error(error, history.unknown && class != Class::Read))?;
@@ -314,9 +317,12 @@ impl Inner {
         max_hedges: u32,
         deadline: Instant,
     ) -> AttemptResult {
-        let (first_node, epoch) = (Arc::clone(&node), node.epoch());
+        let first_node = Arc::clone(&node);
+        let epoch = node.epoch();
         let mut first = Box::pin(self.attempt(&first_node, call.clone(), key, class, deadline));
-        let (began, mut hedges, mut unknown) = (Instant::now(), 0, false);
+        let began = Instant::now();
+        let mut hedges = 0;
+        let mut unknown = false;
         loop {
             if hedges >= max_hedges {
                 return AttemptResult { result: first.await, node, hedges, unknown };
@@ -514,7 +520,8 @@ mod tests {
                 assert!(message(class).ends_with("; the request may have been applied"), "{cause:?}");
             }
         }
-        let (read, write) = (malformed(Class::Read, "noise"), malformed(Class::NamedWrite, "noise"));
+        let read = malformed(Class::Read, "noise");
+        let write = malformed(Class::NamedWrite, "noise");
         assert_eq!((read.is_unknown(), read.message.as_str()), (false, "the server sent noise; nothing was changed"));
         assert!(write.is_unknown() && write.message.ends_with("may have been applied"), "{write}");
     }
@@ -579,7 +586,8 @@ mod tests {
             assert!(after(&inner, cluster_ms + 600_000));
         }
         let inner = Inner::new(settings, Topology::default(), Caller::default());
-        let (one, other) = (inner.new_idempotency(Duration::ZERO), inner.new_idempotency(Duration::ZERO));
+        let one = inner.new_idempotency(Duration::ZERO);
+        let other = inner.new_idempotency(Duration::ZERO);
         assert!(one.key.len() == 16 && one.key != other.key);
     }
 }

@@ -160,7 +160,8 @@ async fn follow(old: &Inner, found: &Node, cluster: &str, history: &str) -> Resu
     if !found.is_endpoint() {
         nodes.push(Node::new(found.address(), found.id(), settings.connect_timeout, &caller)?);
     }
-    let (client, opened) = (settings.connect_to(nodes, caller).await?, old.keyspace_ids.lock().clone());
+    let client = settings.connect_to(nodes, caller).await?;
+    let opened = old.keyspace_ids.lock().clone();
     let now = client.now().await?;
     client.inner.followed_at.get_or_init(|| now);
     let mut keyspaces = HashMap::new();

@@ -125,9 +125,11 @@ impl Client {
             let message = "there is no snapshot at timestamp zero; nothing was changed; hold a newer one";
             return Err(Error::definite(Reason::SnapshotTooOld, message));
         }
-        let (at, lease_ms) = (at.map_or(0, Timestamp::raw), millis(lease));
+        let at = at.map_or(0, Timestamp::raw);
+        let lease_ms = millis(lease);
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
-            let (name, keyspaces) = (name.to_owned(), keyspaces.iter().map(ToString::to_string).collect());
+            let name = name.to_owned();
+            let keyspaces = keyspaces.iter().map(ToString::to_string).collect();
             let request = v1::SetHoldRequest { name, at, lease_ms, request_id, actor, timeout_ms, keyspaces };
             node.history().set_hold(request).await
         });
@@ -190,7 +192,8 @@ impl Client {
         let client = self.with_deadline((lease / 3).clamp(MIN_RENEW_TIMEOUT, MAX_RENEW_TIMEOUT));
         let name = name.to_owned();
         HoldKeeper::spawn(lease / 3, move || {
-            let (client, name) = (client.clone(), name.clone());
+            let client = client.clone();
+            let name = name.clone();
             async move { Ok(client.renew_hold(&name, lease).await?.is_some()) }
         })
     }

@@ -70,7 +70,8 @@ impl Client {
                 keyspace: name.clone(),
                 range: Some(encode_key_range(keys)),
             };
-            let (ancestors, ranges) = (encode_ancestors(ancestors), ranges.iter().map(range).collect());
+            let ancestors = encode_ancestors(ancestors);
+            let ranges = ranges.iter().map(range).collect();
             let request = v1::RecordDescentRequest { ancestors, ranges, request_id, actor, timeout_ms };
             node.history().record_descent(request).await
         });

@@ -37,7 +37,8 @@ impl ClientBuilder {
         let began = Instant::now();
         let mut last = Error::definite(Reason::Unavailable, "nothing was sent");
         loop {
-            let (node, remaining) = (&nodes[0], self.deadline.saturating_sub(began.elapsed()));
+            let node = &nodes[0];
+            let remaining = self.deadline.saturating_sub(began.elapsed());
             let error = match tokio::time::timeout(remaining, node.init().init_cluster(InitClusterRequest::default()))
                 .await
             {

@@ -182,7 +182,8 @@ impl Client {
             Some(true) => Which::Ended,
         };
         let limit = filter.limit.unwrap_or(usize::MAX);
-        let (mut found, mut page_token) = (Vec::new(), Bytes::new());
+        let mut found = Vec::new();
+        let mut page_token = Bytes::new();
         while found.len() < limit {
             let page = self.read_any_node(|node, timeout_ms| {
                 let request = ListSplitJobsRequest {

@@ -42,7 +42,9 @@ impl Client {
         period: Option<Duration>,
         scope: u64,
     ) -> Result<(), Error> {
-        let (at, period_ms, scope) = (at.raw(), period.map_or(0, millis), Some(scope));
+        let at = at.raw();
+        let period_ms = period.map_or(0, millis);
+        let scope = Some(scope);
         let call = self.call_any_node(|node, timeout_ms| async move {
             let backup = Some(v1::LastBackup { repository: label.to_owned(), id: id.to_owned(), at, period_ms, scope });
             node.history().record_backup(v1::RecordBackupRequest { backup, timeout_ms }).await

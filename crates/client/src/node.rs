@@ -125,7 +125,8 @@ impl Caller {
 
     /// Takes the `history` that a node of `cluster` has reported, unless the client has a history id already.
     pub(crate) fn learn_history(&self, cluster: &str, history: Option<&str>) {
-        let (history, known) = (history.unwrap_or(NO_HISTORY_ID), self.history.load());
+        let history = history.unwrap_or(NO_HISTORY_ID);
+        let known = self.history.load();
         let is_wanted = known.as_deref().is_none_or(|known| known == NO_HISTORY_ID);
         if is_wanted && !history.is_empty() && self.cluster.get().is_some_and(|own| own == cluster) {
             self.history.store(history.parse().ok().map(Arc::new));
@@ -363,7 +364,8 @@ impl Node {
 
     /// The stream that carries the watches on this node.
     pub(crate) fn watches(&self) -> Multiplexer {
-        let (mut watches, epoch) = (self.watches.lock(), self.epoch());
+        let mut watches = self.watches.lock();
+        let epoch = self.epoch();
         if watches.0 != epoch {
             *watches = (epoch, None);
         }

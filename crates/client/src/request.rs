@@ -243,7 +243,8 @@ mod tests {
             let update = |ttl_ms| Update::Put { value: "v".into(), ttl_ms };
             let put = |ttl_ms| WriteKind::Put { key: "k".into(), value: "v".into(), ttl_ms };
             let cas = |ttl_ms| {
-                let (key, expect) = ("k".into(), Expectation::Present);
+                let key = "k".into();
+                let expect = Expectation::Present;
                 WriteKind::CompareAndSet { key, expect, update: update(ttl_ms) }
             };
             for (input, expect) in [(put(ttl_ms), put(expect)), (cas(ttl_ms), cas(expect))] {

@@ -59,7 +59,8 @@ pub(crate) async fn all_routes(node: &Node, with_sizes: bool, timeout_ms: u32) -
     let mut map = snapshot(node).await?;
     if with_sizes {
         // These pages are newer than the snapshot, so its routes may have been split or merged.
-        let (mut details, mut next) = (Vec::new(), Some(Bytes::new()));
+        let mut details = Vec::new();
+        let mut next = Some(Bytes::new());
         while let Some(start) = next {
             let further = page(start).await?;
             details.extend(further.routes);

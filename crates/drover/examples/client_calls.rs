@@ -116,7 +116,9 @@ async fn call(db: Client, name: &str, key: String) -> Outcome {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let options: Options = serde_json::from_str(&std::env::args().nth(1).unwrap_or_default())?;
-    let (shared, mut watches, mut calls) = (options.connect().await?, Vec::new(), Vec::new());
+    let shared = options.connect().await?;
+    let mut watches = Vec::new();
+    let mut calls = Vec::new();
     for name in &options.calls {
         let db = if options.watches > 0 { shared.clone() } else { options.connect().await? };
         calls.push(prepare(db, name, Duration::from_secs(options.timeout)).await?);

@@ -75,7 +75,9 @@ mod tests {
 
     #[test]
     fn a_probe_is_due_after_two_ticks_without_aging() {
-        let (mut stall, early, late) = (Stall::default(), backlog(1, 256, 1), backlog(1, 256, 2));
+        let mut stall = Stall::default();
+        let early = backlog(1, 256, 1);
+        let late = backlog(1, 256, 2);
         let probes = [early, early, late, late, late, late, late].map(|backlog| stall.observe(backlog));
         assert_eq!(probes, [false, false, false, false, true, false, true]);
         for other in [Backlog::Small, Backlog::Due { segments: 256 }] {

@@ -50,7 +50,8 @@ impl Journal {
     fn spawn(store: Store, namespace: &str, options: Options, first_tick_in: Duration) -> Result<Self> {
         options.validate()?;
         let replica = Arc::new(Replica::new(Namespace::new(store, namespace)?, options));
-        let (tasks, closing) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let closing = CancellationToken::new();
         let queue = (!replica.options.read_only).then(|| {
             let (writer, queue) = Writer::new(replica.clone());
             tasks.spawn(writer.run(closing.clone()));
@@ -85,7 +86,8 @@ impl Journal {
         ops: impl IntoIterator<Item = Op>,
         cancel: impl Future<Output = ()>,
     ) -> Result<()> {
-        let (queue, batch) = (self.writable()?, Batch::new(ops)?);
+        let queue = self.writable()?;
+        let batch = Batch::new(ops)?;
         if batch.ops.is_empty() { Ok(()) } else { queue.submit(batch, cancel).await }
     }
 

@@ -20,7 +20,8 @@ const DELETE_BATCH: usize = 1_000;
 /// Runs until it is dropped. The loops are separate, so that a slow compaction delays no tick and frequent flushes
 /// prevent no compaction. A reader has no queue, and only ticks.
 pub(crate) async fn run(replica: Arc<Replica>, queue: Option<Queue>, first_tick_in: Duration) {
-    let (namespace, ticked) = (&replica.namespace.name, Notify::new());
+    let namespace = &replica.namespace.name;
+    let ticked = Notify::new();
     let ticks = async {
         let mut next = sleep(first_tick_in);
         loop {
@@ -67,7 +68,8 @@ async fn after_tick(replica: &Replica, queue: &Queue, stall: &mut Stall) -> Resu
 /// Folds what the latest tick found due, and deletes covered segments. Returns how many segments it folded.
 pub(crate) async fn compact(replica: &Replica) -> Result<usize> {
     let Some(seen) = replica.latest() else { return Ok(0) };
-    let (Replica { namespace, options, .. }, Observation { base, plan, segments }) = (replica, &*seen);
+    let Replica { namespace, options, .. } = replica;
+    let Observation { base, plan, segments } = &*seen;
     let mut folded = &segments[..0];
     if let Backlog::Due { segments: old } = options.policy().backlog(plan) {
         let next = fold(&base.rollup, &segments[..old]);

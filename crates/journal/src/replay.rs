@@ -94,7 +94,8 @@ pub(crate) mod tests {
         let listing = [listed(1, 2, 99), listed(1, 3, 1), listed(1, 5, 1), listed(1, 6, 1), listed(2, 2, 1)];
         let mut folded = Progress::default();
         folded.include(listing[0].name);
-        let (plan, names) = (Plan::new(&folded, listing.into()), listing.map(|listed| listed.name));
+        let plan = Plan::new(&folded, listing.into());
+        let names = listing.map(|listed| listed.name);
         assert_eq!(plan.covered, names[..1]);
         assert_eq!(plan.live, listing[1..2]);
         assert_eq!(plan.after_gap, names[2..]);
@@ -113,7 +114,9 @@ pub(crate) mod tests {
             writes in prop::collection::vec((0..3usize, 0..8u64), 0..20),
             cutoff in 0..8u64,
         ) {
-            let (mut seqs, mut listing, mut folded) = ([0; 3], Vec::new(), Progress::default());
+            let mut seqs = [0; 3];
+            let mut listing = Vec::new();
+            let mut folded = Progress::default();
             for (writer, seconds) in writes {
                 seqs[writer] += 1;
                 listing.push(listed(writer as u128, seqs[writer], seconds));

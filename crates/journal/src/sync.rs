@@ -66,7 +66,8 @@ impl Replica {
     /// Times a tick out only when the store stops answering. With a limit on the total, a backlog that takes longer to
     /// read could never be compacted.
     pub async fn unless_stalled(&self, tick: impl Future<Output = Result<()>>) -> Result<()> {
-        let (timeout, progress) = (self.options.timeout, &self.namespace.progress);
+        let timeout = self.options.timeout;
+        let progress = &self.namespace.progress;
         let stalled = async { while tokio::time::timeout(timeout, progress.notified()).await.is_ok() {} };
         tokio::select! {
             biased;
@@ -109,7 +110,8 @@ impl Replica {
 
     /// Reads a rollup and the segments that follow it. `expected` holds segments known to have been written.
     async fn observe(&self, cache: &mut Cache, mut expected: Progress) -> Result<Option<Observation>> {
-        let (mut relisted, mut not_found) = (false, BTreeSet::new());
+        let mut relisted = false;
+        let mut not_found = BTreeSet::new();
         loop {
             // LIST comes first: a segment that it misses because of a compaction is then in the rollup.
             let listing = self.namespace.list_segments().await?;
@@ -161,7 +163,8 @@ impl Replica {
     async fn fetch(&self, plan: &Plan, cache: &mut Cache) -> Result<Option<SegmentName>> {
         let unseen: Vec<_> = plan.live.iter().map(|live| live.name).filter(|name| !cache.contains_key(name)).collect();
         if unseen.len() > LARGE_BACKLOG {
-            let (namespace, segments) = (&self.namespace.name, unseen.len());
+            let namespace = &self.namespace.name;
+            let segments = unseen.len();
             tracing::warn!(namespace, segments, "the journal is slow to read until a writer has compacted it");
         }
         let read = |name| async move { (name, self.namespace.read_segment(name).await) };

@@ -76,6 +76,7 @@ impl View {
         for segment in &self.own {
             Arc::make_mut(&mut snapshot.state).apply(&segment.ops);
         }
-        (self.snapshot, self.reach) = (snapshot, reach);
+        self.snapshot = snapshot;
+        self.reach = reach;
     }
 }

@@ -40,7 +40,8 @@ pub(crate) struct Queue(mpsc::Sender<Call>);
 
 impl Queue {
     pub async fn submit(&self, batch: Batch, cancel: impl Future<Output = ()>) -> Result<()> {
-        let (claim, (reply, result)) = (Claim::default(), oneshot::channel());
+        let claim = Claim::default();
+        let (reply, result) = oneshot::channel();
         let mut outcome = std::pin::pin!(async {
             self.0.send(Call { batch, claim: claim.clone(), reply }).await.map_err(|_| Error::Closed)?;
             // The task drops a call only if its runtime shuts down, possibly during the PUT.
@@ -98,7 +99,9 @@ impl Writer {
 
     /// Takes the queued calls that are not cancelled, until the segment is full.
     fn accept(&mut self, first: Call) -> (Vec<Change>, Vec<Reply>) {
-        let (mut ops, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut ops = Vec::new();
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         for call in std::iter::once(first).chain(std::iter::from_fn(|| self.calls.try_recv().ok())) {
             if !call.reply.is_closed() && call.claim.take() {
                 ops.extend(call.batch.ops);
@@ -115,7 +118,8 @@ impl Writer {
     async fn commit(&mut self, ops: Vec<Change>) -> Result<()> {
         self.last = self.last.next(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
         let segment = Segment { name: self.last, ops };
-        let (Replica { namespace, options, .. }, bytes) = (&*self.replica, Bytes::from(segment.encode()));
+        let Replica { namespace, options, .. } = &*self.replica;
+        let bytes = Bytes::from(segment.encode());
         let attempt = || within(options.timeout, namespace.write_segment(segment.name, bytes.clone()));
         if let Err(error) = retry(options.write_attempts, attempt).await {
             // The segment may yet arrive or not, so its number can be neither reused nor skipped.

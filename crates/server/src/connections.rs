@@ -23,13 +23,15 @@ impl ConnectionLimits {
 
     /// The limits of each port for clients. The gRPC port and the optional ones get equal shares.
     pub fn per_port(config: &Config) -> Self {
-        let (Self { clients, reserved, admin }, ports) = (Self::of_process(), 1 + config.ports().count());
+        let Self { clients, reserved, admin } = Self::of_process();
+        let ports = 1 + config.ports().count();
         let allowed = usize::try_from(config.server.max_connections).unwrap_or(usize::MAX);
         Self { clients: allowed.min(clients / ports), reserved: reserved.div_ceil(ports), admin }
     }
 
     fn of(open_files: usize) -> Self {
-        let (reserved, admin) = ((open_files / 8).clamp(1, 1024), (open_files / 16).clamp(1, 256));
+        let reserved = (open_files / 8).clamp(1, 1024);
+        let admin = (open_files / 16).clamp(1, 256);
         Self { clients: (open_files / 2).saturating_sub(reserved + admin), reserved, admin }
     }
 }

@@ -39,7 +39,8 @@ pub(crate) struct Inputs {
 
 impl Inputs {
     fn new(term: u64, jobs_at_once: usize) -> Self {
-        let (catalog, observations) = (Arc::default(), Observations::new(jobs_at_once));
+        let catalog = Arc::default();
+        let observations = Observations::new(jobs_at_once);
         Self { term, began: Instant::now(), catalog, observations, now: Duration::ZERO }
     }
 }
@@ -111,7 +112,8 @@ impl PlannerDriver {
         };
         let now = inputs.began.elapsed();
         inputs.observations.observe(&catalog, &statuses, now);
-        (inputs.catalog, inputs.now) = (catalog, now);
+        inputs.catalog = catalog;
+        inputs.now = now;
         // An operator's request may outlast the term, and must not leave the metric behind.
         if !always_poll {
             let must_poll = statuses.is_empty() && !self.nodes.view().zone.is_empty();
@@ -123,8 +125,8 @@ impl PlannerDriver {
     /// Publishes, for each zone, the groups that its loss would stop. An idle planner polls for this too.
     fn report_zones(&self, statuses: Vec<v1::NodeStatus>) {
         let observed = Observation { nodes: statuses, ..Observation::default() };
-        let (zones, gauges) =
-            (Survival::of(&observed).zones, &self.nodes.view().front.metrics().planner.zone_critical_groups);
+        let zones = Survival::of(&observed).zones;
+        let gauges = &self.nodes.view().front.metrics().planner.zone_critical_groups;
         gauges.reset();
         zones.iter().for_each(|one| gauges.with_label_values(&[&one.zone]).set(one.groups.len() as i64));
     }
@@ -145,7 +147,9 @@ impl PlannerDriver {
         plan.blocked.iter().for_each(|blocked| metrics.blocked.with_label_values(&[blocked.rule.name()]).inc());
         let began = Instant::now();
         for action in plan.actions.iter().take_while(|_| began.elapsed() < ACTION_TIMEOUT) {
-            let (rule, step, reason) = (action.rule.name(), &action.step, &action.reason);
+            let rule = action.rule.name();
+            let step = &action.step;
+            let reason = &action.reason;
             let result = self.start(group, &catalog, term, action).await;
             match &result {
                 Ok(()) => tracing::info!(rule, %step, reason, "the planner started an action"),

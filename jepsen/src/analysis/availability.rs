@@ -159,7 +159,8 @@ mod tests {
         const NO_WRITE: &str = "bank: no client write was acknowledged";
         const ALL_FAILED: &str = "bank: all 50 transfer operations failed";
         let written = || Completion::ok(Value::Null).at(7);
-        let (refused, unlucky) = (|| failed("LOCKED: by another one"), || failed("not enough money"));
+        let refused = || failed("LOCKED: by another one");
+        let unlucky = || failed("not enough money");
         let lost = || Completion { kind: Type::Info, ..failed("TIMEOUT_INDEFINITE: no answer") };
         // The first transfer's result, the others' result, their number, the expected problems.
         let table: [(Completion, Completion, usize, &[&str]); 7] = [
@@ -205,7 +206,8 @@ mod tests {
         let expect = |all: &[(&str, [u64; 2])]| -> BTreeMap<String, [u64; 2]> {
             all.iter().map(|(name, pause)| ((*name).to_owned(), *pause)).collect()
         };
-        let (c, k) = (("c/", [4_000, 5_000]), ("k/", [2_000, 7_000]));
+        let c = ("c/", [4_000, 5_000]);
+        let k = ("k/", [2_000, 7_000]);
         assert_eq!(longest(20), expect(&[c, k, ("p/", [8_000, 20_000]), ("register", [8_000, 20_000])]));
         assert_eq!(longest(7), expect(&[c, k, ("register", [2_000, 5_000])]));
         assert_eq!(unavailable(&ops, 8 * SECOND), [[0, 1_000], [2_000, 5_000], [6_000, 7_000]]);

@@ -33,7 +33,8 @@ mod tests {
 
     #[test]
     fn every_case_must_happen_be_noticed_and_heal() {
-        let (test, recorder) = (Test { nemeses: vec![Fault::BadDisk], ..Test::default() }, Recorder::new());
+        let test = Test { nemeses: vec![Fault::BadDisk], ..Test::default() };
+        let recorder = Recorder::new();
         let problems = |outcome: &str, what: serde_json::Value| {
             recorder.nemesis("start-bad-disk", json!({"outcome": outcome, "what": what}));
             analyze(&test, &Facts::default(), &recorder.history()).unwrap().problems

@@ -66,7 +66,9 @@ pub(super) fn not_covered(in_flight: &BTreeMap<u64, u64>, crashes: &BTreeMap<Str
 
 /// Counts, per phase, the crashes of nodes involved in a move.
 pub(super) fn crashes_in_phase(history: &[Event], nodes: u64) -> BTreeMap<String, u64> {
-    let (moves, groups, mut replicas) = (observations(history), groups(history), Replicas::at_first(nodes));
+    let moves = observations(history);
+    let groups = groups(history);
+    let mut replicas = Replicas::at_first(nodes);
     let mut found: BTreeMap<String, u64> = BTreeMap::new();
     for event in history {
         replicas.follow(event);

@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn occasional_timeouts_are_allowed() {
         for (workload, of, expect) in [("set", 20, false), ("set", 19, true), ("settle", 19, false)] {
-            let (recorder, who) =
-                (Recorder::new(), ClientInfo { process: 0, workload, node: None, in_keyspace: false });
+            let recorder = Recorder::new();
+            let who = ClientInfo { process: 0, workload, node: None, in_keyspace: false };
             for n in 0..of {
                 recorder.invoke(&who, "add", json!(n));
                 let (kind, error) = match n {
@@ -197,8 +197,8 @@ mod tests {
             (Type::Info, "UNAVAILABLE: the connection was lost", false),
         ];
         for (kind, why, expect) in table {
-            let (recorder, who) =
-                (Recorder::new(), ClientInfo { process: 0, workload: "set", node: None, in_keyspace: false });
+            let recorder = Recorder::new();
+            let who = ClientInfo { process: 0, workload: "set", node: None, in_keyspace: false };
             for _ in 0..2 {
                 recorder.invoke(&who, "add", json!([0, 1]));
                 let error = Some(why.to_owned());

@@ -191,7 +191,9 @@ fn plain(line: &str) -> String {
         Some(Value::String(text)) => Some(text),
         other => other.map(|other| other.to_string()),
     };
-    let (level, target, message) = (take("level"), take("target"), take("message"));
+    let level = take("level");
+    let target = take("target");
+    let message = take("message");
     let target = take("log.target").or(target);
     let mut text = [level, target, message].map(Option::unwrap_or_default).join(" ");
     let rest =
@@ -223,8 +225,8 @@ mod tests {
     #[test]
     fn disk_errors_are_expected_only_for_the_affected_files() {
         let panic = |why: &str| format!("{PANIC} place=log_file.rs panic={why}");
-        let (of_sync, of_space) =
-            (panic("fdatasync: Input/output error (os error 5)"), panic("No space left on device"));
+        let of_sync = panic("fdatasync: Input/output error (os error 5)");
+        let of_space = panic("No space left on device");
         let bad = "store is corrupt: Corruption: block checksum mismatch in /n2/data/groups/3/000012.sst offset 0";
         let table = [
             (Some((Fault::Damage, Some("000012.sst"))), bad, true),
@@ -260,8 +262,10 @@ mod tests {
     #[test]
     fn disk_errors_are_expected_until_healing() {
         use Fault::{Damage, DiskFull, WriteError};
-        let (stopped, full) = ("ERROR drover the replica has stopped", "WARN drover the disk is full");
-        let (corrupt, torn) = ("ERROR drover store is corrupt", format!("WARN raft_engine {TORN}"));
+        let stopped = "ERROR drover the replica has stopped";
+        let full = "WARN drover the disk is full";
+        let corrupt = "ERROR drover store is corrupt";
+        let torn = format!("WARN raft_engine {TORN}");
         let injected = |fault| FaultMarker { fault, file: None }.line();
         let healed = |fault| HealMarker { fault }.line();
         // The log, and the lines that remain unexplained.
@@ -286,7 +290,8 @@ mod tests {
 
     #[test]
     fn fault_warnings_are_unexpected_without_faults() {
-        let (link, start) = ("WARN peer cannot be used node=#", "ERROR this server runs without safety guards");
+        let link = "WARN peer cannot be used node=#";
+        let start = "ERROR this server runs without safety guards";
         let table: [(&str, &[Fault], bool); 7] = [
             // No fault explains this line.
             ("WARN drover_fsm::moving::import a copy differs from its source job=# shard=#", Fault::ALL, false),

@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn one_unavailable_group_fails_the_run() {
         let problems = |series| {
-            let (recorder, episode) = (Recorder::new(), Episode { fault: "a stall".into(), recovery_ms: 0, series });
+            let recorder = Recorder::new();
+            let episode = Episode { fault: "a stall".into(), recovery_ms: 0, series };
             recorder.nemesis("start-stalled-disk", json!({"outcome": "installed", "what": {EPISODE: episode}}));
             analyze(&Test::default(), &Facts::default(), &recorder.history()).unwrap().problems
         };

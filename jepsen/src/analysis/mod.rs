@@ -158,8 +158,8 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     problems.extend(too_few_successes(history, test.min_successes));
     // A run that never reached healing ends with its history.
     let healed = if facts.healed_at > 0 { facts.healed_at } else { history.last().map_or(0, |event| event.time) };
-    let (unavailable_ms, longest_unavailable_ms) =
-        (unavailable(&client_ops, healed), longest_unavailable(&client_ops, healed));
+    let unavailable_ms = unavailable(&client_ops, healed);
+    let longest_unavailable_ms = longest_unavailable(&client_ops, healed);
     if is_fault_free(&test.nemeses) {
         problems.extend(disruptions(facts, history, &client_ops, &unavailable_ms, &longest_unavailable_ms));
     }
@@ -182,8 +182,8 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     problems
         .extend(ended.map(|Exit { node, status, message }| format!("{UNEXPECTED_EXIT} {node}, {status}: {message}")));
     let handed_over = facts.ownership.as_ref().map(|found| found.handed_over.clone()).unwrap_or_default();
-    let (in_flight_at_cutover, crashes_in_phase) =
-        (in_flight_at_cutover(history, &handed_over), crashes_in_phase(history, test.nodes));
+    let in_flight_at_cutover = in_flight_at_cutover(history, &handed_over);
+    let crashes_in_phase = crashes_in_phase(history, test.nodes);
     if test.covers_moves {
         problems.extend(not_covered(&in_flight_at_cutover, &crashes_in_phase));
     }

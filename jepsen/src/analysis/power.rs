@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn a_power_failure_counts_only_while_its_activity_is_in_flight() {
-        let (recorder, who) = (Recorder::new(), ClientInfo::new(0, "large"));
+        let recorder = Recorder::new();
+        let who = ClientInfo::new(0, "large");
         let counts = |activity: Activity| {
             recorder.nemesis("start-power", json!({"what": {"during": activity, "at": recorder.now()}}));
             never_interrupted(&[activity], &recorder.history()).is_empty()

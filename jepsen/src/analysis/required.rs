@@ -49,7 +49,9 @@ pub(crate) fn never_woken(test: &Test, history: &[Event]) -> Option<String> {
     if test.nemeses.is_empty() || !test.workloads.iter().any(|name| name == workload) {
         return None;
     }
-    let (mut faults, mut last_served, mut woken) = (BTreeSet::new(), BTreeMap::new(), 0);
+    let mut faults = BTreeSet::new();
+    let mut last_served = BTreeMap::new();
+    let mut woken = 0;
     for event in history {
         if event.value["outcome"] == "installed" {
             faults.insert(event.value["number"].as_u64());
@@ -111,7 +113,8 @@ mod tests {
     #[test]
     fn objects_and_chunks_must_both_move_after_they_are_written() {
         let test = Test { workloads: vec!["overwrite".into()], nemeses: vec![Fault::Move], ..Test::default() };
-        let (recorder, chunks) = (Recorder::new(), r"s3\x00\x00dU");
+        let recorder = Recorder::new();
+        let chunks = r"s3\x00\x00dU";
         let moved = |outcome: &str, start: &str| {
             recorder.nemesis("start-move", json!({"outcome": outcome, "what": {"start": start}}));
             never_moved(&test, &recorder.history())
@@ -128,7 +131,8 @@ mod tests {
     #[test]
     fn the_planner_must_do_every_kind_of_work() {
         for gather in [false, true] {
-            let (test, recorder) = (Test { nemeses: vec![Fault::Planner], gather, ..Test::default() }, Recorder::new());
+            let test = Test { nemeses: vec![Fault::Planner], gather, ..Test::default() };
+            let recorder = Recorder::new();
             for work in Work::ON_NODES.iter().chain(Work::on_ranges(gather)) {
                 assert!(never_planned(&test, &recorder.history()).unwrap().contains(&format!("[{work:?}")));
                 recorder.nemesis(AUDIT, json!({"work": work}));
@@ -165,7 +169,8 @@ mod tests {
                 recorder.nemesis(&format!("start-{}", fault.name()), json!({"outcome": outcome, "what": what}));
             }
             let texts = |names: [&str; 2]| names.map(str::to_owned).to_vec();
-            let (targets, probes) = (texts(["leader", "source"]), texts(["cursor", "forgotten"]));
+            let targets = texts(["leader", "source"]);
+            let probes = texts(["cursor", "forgotten"]);
             let test = Test { nemeses: vec![fault], targets, probes, ..Test::default() };
             let history = recorder.history();
             let found = never_happened(&test, &actions(&history), &history);

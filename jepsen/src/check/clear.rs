@@ -51,7 +51,8 @@ fn element(put: &Op<'_>, clears: &[(&Op<'_>, &str, &str)]) -> Option<Element> {
 
 fn check_read(read: &Op<'_>, elements: &[Element]) -> Option<Finding> {
     let end = read.ok()?;
-    let (began, ended) = (read.invoke.index, end.index);
+    let began = read.invoke.index;
+    let ended = end.index;
     let seen: BTreeSet<&str> = end.value.as_array()?.iter().filter_map(Value::as_str).collect();
     let exists = |element: &&Element| seen.contains(&element.name[..]);
     let lost = elements.iter().filter(|e| e.put.1 < began && e.cleared.0 > ended).find(|e| !exists(e));

@@ -31,7 +31,8 @@ pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
     for op in ops.iter().filter(|op| op.invoke.f == "holds") {
         for (key, held) in op.ok().and_then(|end| end.value.as_object()).into_iter().flatten() {
             let of = |counts: &BTreeMap<&str, u64>| counts.get(key.as_str()).copied().unwrap_or(0);
-            let (least, most) = (of(&certain), of(&possible));
+            let least = of(&certain);
+            let most = of(&possible);
             let held = held.as_u64().unwrap_or(0);
             if held < least || held > most {
                 let what = format!(

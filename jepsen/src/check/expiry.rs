@@ -140,7 +140,8 @@ fn check_view(view: &View<'_>, writes: &Writes<'_>, shown: &Shown<'_>) -> Option
         let ttl = write.ttl_ms.map_or(String::new(), |ms| format!(", with a TTL of {ms} ms"));
         format!("{} of {} at {}{ttl}", write.op.invoke.f, show(write.value), Timestamp::from_raw(*ts))
     });
-    let (key, at) = (view.key, Timestamp::from_raw(view.at));
+    let key = view.key;
+    let at = Timestamp::from_raw(view.at);
     let what = format!("{key} was {} at {at}, expected {}; newest write: {by}", show(view.seen), show(expected));
     let of_write = newest.map(|(_, write)| indices(write.op)).unwrap_or_default();
     Some(Finding::new(name, what, [of_write, indices(view.op)].concat()))

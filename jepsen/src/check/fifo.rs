@@ -31,7 +31,9 @@ struct Delivery<'a> {
 }
 
 pub fn check(ops: &[Op<'_>]) -> Vec<Finding> {
-    let (messages, mut findings, mut ordered) = (messages(ops), Vec::new(), Vec::new());
+    let messages = messages(ops);
+    let mut findings = Vec::new();
+    let mut ordered = Vec::new();
     for (element, message) in &messages {
         match message.anomaly() {
             Some((name, what)) => findings.push(Finding::new(name, format!("{element} {what}"), message.indices())),
@@ -140,7 +142,8 @@ mod tests {
     /// `3.2` is the second delivery of element 3, and `3.2.9` also has the sequence number 9. The tens are the group.
     fn message(text: &str) -> Value {
         let parts: Vec<u64> = text.split('.').map(|part| part.parse().unwrap()).collect();
-        let (count, sequence) = (parts.get(1).unwrap_or(&1), parts.get(2).unwrap_or(&parts[0]));
+        let count = parts.get(1).unwrap_or(&1);
+        let sequence = parts.get(2).unwrap_or(&parts[0]);
         json!({"element": parts[0], "group": parts[0] / 10, "count": count, "sequence": sequence})
     }
 

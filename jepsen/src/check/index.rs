@@ -11,7 +11,8 @@ use serde_json::Value;
 use super::{Finding, indices};
 
 pub fn check(ops: &[Op<'_>]) -> Report {
-    let (mut report, mut compared) = (Report::default(), 0);
+    let mut report = Report::default();
+    let mut compared = 0;
     for (op, snapshot) in ops.iter().filter_map(|op| Some((op, &op.ok()?.value))) {
         for (number, index) in entries(&snapshot["indexes"]).enumerate() {
             let mut surplus = BTreeMap::<String, i64>::new();
@@ -43,7 +44,8 @@ mod tests {
 
     #[test]
     fn missing_stale_and_repeated_entries_are_found() {
-        let (item, unindexed) = (json!(["a", "1", 7]), json!(["b", null, 8]));
+        let item = json!(["a", "1", 7]);
+        let unindexed = json!(["b", null, 8]);
         let cases: [(Value, &[&str]); 6] = [
             (json!([item]), &[]),
             (json!([]), &["missing-from-index"]),

@@ -11,7 +11,8 @@ pub fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
         let Some(versions) = read.ok().map(|end| &end.value["versions"]) else { continue };
         for op in ops.iter().filter(|op| op.invoke.f == "write") {
             let Some(end) = op.ok().filter(|end| end.index < read.invoke.index) else { continue };
-            let (key, ts) = (op.invoke.value["key"].as_str().unwrap_or_default(), end.ts.unwrap_or(0));
+            let key = op.invoke.value["key"].as_str().unwrap_or_default();
+            let ts = end.ts.unwrap_or(0);
             if versions[key].as_u64().is_none_or(|version| version < ts) {
                 let what = format!("{key} was written at {ts}, but its final version is {}", versions[key]);
                 found.push(Finding::new("lost", what, [indices(op), indices(read)].concat()));

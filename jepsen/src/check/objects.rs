@@ -82,7 +82,8 @@ mod tests {
 
     /// The steps of each round are concurrent.
     fn verdict(kind: Kind, rounds: &[&[Step]]) -> Valid {
-        let (mut lines, mut processes) = (Vec::new(), 0..);
+        let mut lines = Vec::new();
+        let mut processes = 0..;
         for round in rounds {
             let start = lines.len();
             for ((action, result), process) in round.iter().zip(&mut processes) {

@@ -56,7 +56,8 @@ fn lost(ops: &[Op<'_>]) -> Vec<Finding> {
     }
     let mut found = Vec::new();
     for observation in ops.iter().filter(|op| op.invoke.f == "read" && op.ok().is_some()) {
-        let (pair, seen) = (number(&observation.invoke.value, "pair"), shown(observation));
+        let pair = number(&observation.invoke.value, "pair");
+        let seen = shown(observation);
         for key in [(pair, 0), (pair, 1)].into_iter().filter(|key| !seen.contains(key)) {
             let Some((since, first)) = there.get(&key).filter(|(since, _)| *since < observation.invoke.index) else {
                 continue;
@@ -88,7 +89,8 @@ pub fn predicate(ops: &[Op<'_>]) -> Vec<Finding> {
     let mut inserted: BTreeMap<u64, &Op<'_>> = BTreeMap::new();
     let mut possible: BTreeMap<u64, &Op<'_>> = BTreeMap::new();
     for op in ops.iter().filter(|op| op.invoke.f == "insert" && may_have_happened(op)) {
-        let (pair, row) = (number(&op.invoke.value, "pair"), number(&op.invoke.value, "row"));
+        let pair = number(&op.invoke.value, "pair");
+        let row = number(&op.invoke.value, "row");
         possible.insert(row, op);
         if op.ok().is_none() {
             continue;
@@ -155,7 +157,8 @@ mod tests {
 
     #[test]
     fn concurrent_reads_can_fork_without_losing_writes() {
-        let (request, seen) = (json!({"pair": 0}), |seen: [bool; 2]| json!({"pair": 0, "seen": seen}));
+        let request = json!({"pair": 0});
+        let seen = |seen: [bool; 2]| json!({"pair": 0, "seen": seen});
         let lines = [
             (0, Invoke, "read", request.clone(), 0),
             (1, Invoke, "read", request, 0),

@@ -32,7 +32,8 @@ fn deliveries<'a>(ops: &'a [Op<'a>]) -> Vec<Delivery<'a>> {
     for (op, end) in ops.iter().filter(|op| op.invoke.f != "push").filter_map(|op| Some((op, op.ok()?))) {
         let mut elements = end.value["elements"].as_array().into_iter().flatten().map(serde_json::Value::as_u64);
         if op.invoke.f == "pop" {
-            let (began, ended) = ((op.invoke.index, 0), (end.index, 0));
+            let began = (op.invoke.index, 0);
+            let ended = (end.index, 0);
             all.push(Delivery { element: elements.next().flatten(), began, ended, op });
             continue;
         }
@@ -51,7 +52,8 @@ fn check_queue(key: &str, ops: &[Op<'_>]) -> Vec<Finding> {
     };
     let pushes: BTreeMap<u64, &Op<'_>> =
         ops.iter().filter_map(|op| Some((op.invoke.value["element"].as_u64()?, op))).collect();
-    let (deliveries, mut delivered) = (deliveries(ops), BTreeMap::new());
+    let deliveries = deliveries(ops);
+    let mut delivered = BTreeMap::new();
     for (element, delivery) in deliveries.iter().filter_map(|delivery| Some((delivery.element?, delivery))) {
         if let Some(earlier) = delivered.insert(element, delivery) {
             report("duplicate", format!("{element} was delivered twice"), &[earlier.op, delivery.op]);

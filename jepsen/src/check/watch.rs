@@ -127,7 +127,8 @@ fn versions(watched: &Watched) -> impl Iterator<Item = &Version> {
 /// Applies the events to a copy, and checks it after each timestamp.
 fn replay(watched: &Watched) -> Result<(), Anomaly> {
     let mut copy: BTreeMap<&str, &Version> = BTreeMap::new();
-    let (mut resolved, mut last) = (watched.start, (0, ""));
+    let mut resolved = watched.start;
+    let mut last = (0, "");
     for batch in &watched.batches {
         if batch.resolved < resolved {
             return Err((

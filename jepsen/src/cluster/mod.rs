@@ -132,7 +132,8 @@ impl Cluster {
         let controls =
             (1..=plan.nodes).filter(|_| plan.preload).map(|node| ControlPage::create(&control_path(&plan, node)));
         let controls = controls.collect::<Result<_>>()?;
-        let (are_members_reserved, exits) = (AtomicBool::new(false), Mutex::default());
+        let are_members_reserved = AtomicBool::new(false);
+        let exits = Mutex::default();
         let certs = plan.tls.then(|| config::add_certificates(&mut plan, &net));
         if certs.is_none() && !net.addresses(1).listen.starts_with("127.") {
             plan.settings.insert("tls.insecure".to_owned(), true.into());
@@ -269,7 +270,8 @@ impl Cluster {
     pub fn state(&self, node: u64) -> State {
         let mut process = self.process(node);
         if let Some(Ok(Some(status))) = process.child.as_mut().map(Child::try_wait) {
-            (process.state, process.child) = (State::Down, None);
+            process.state = State::Down;
+            process.child = None;
             self.record_exit(node, process.since, status);
         }
         process.state
@@ -322,8 +324,10 @@ impl Cluster {
         let mut process = self.process(node);
         let child = spawn(command).with_context(|| format!("starting node {node}"))?;
         self.net.runs_as(node, Some(child.id()));
-        (process.state, process.child) = (State::Running, Some(child));
-        (process.starts, process.since) = (process.starts + 1, since);
+        process.state = State::Running;
+        process.child = Some(child);
+        process.starts += 1;
+        process.since = since;
         Ok(())
     }
 

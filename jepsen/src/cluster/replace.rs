@@ -67,7 +67,8 @@ impl Cluster {
     /// # Errors
     /// If the cluster rejects the node, for example because its addresses may still be in use.
     pub async fn join(&self, node: u64) -> Result<u64> {
-        let (addresses, path) = (self.net.addresses(node), self.config_path(node));
+        let addresses = self.net.addresses(node);
+        let path = self.config_path(node);
         let others: Vec<String> =
             self.nodes().into_iter().filter(|other| *other != node).map(|other| self.endpoint(other)).collect();
         let joined = path.with_extension("joined");

@@ -232,7 +232,10 @@ pub struct Options {
 /// reached, plus the number of gaps in move coverage. A cell that cannot start counts as failed, unless it is skipped
 /// because this machine cannot mount its disks.
 pub async fn run_all(cells: &[Test], paths: &Paths, options: Options, stop: &CancellationToken) -> usize {
-    let (mut valid, mut bad, mut skipped, mut coverage) = (0, 0, 0, Coverage::default());
+    let mut valid = 0;
+    let mut bad = 0;
+    let mut skipped = 0;
+    let mut coverage = Coverage::default();
     for cell in cells.iter().take_while(|_| !stop.is_cancelled()) {
         if cell.needs_disks() && !can_mount() {
             skipped += 1;
@@ -432,7 +435,8 @@ mod tests {
 
     #[tokio::test]
     async fn cells_that_did_not_run_count_as_failed() {
-        let (paths, stop) = (Paths { drover: "".into(), store: "".into(), work: "".into() }, CancellationToken::new());
+        let paths = Paths { drover: "".into(), store: "".into(), work: "".into() };
+        let stop = CancellationToken::new();
         stop.cancel();
         assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 44);
     }
@@ -447,7 +451,8 @@ mod tests {
     #[test]
     fn later_cells_arm_the_remaining_crash_points() {
         let faults = [Fault::CrashTxn];
-        let (all, mut coverage) = (steps(&faults), Coverage::default());
+        let all = steps(&faults);
+        let mut coverage = Coverage::default();
         assert_eq!(coverage.left(&faults), all);
         let mut came = |reached: &[String], unreached: &[String]| {
             let (test, results) = nothing(&faults);

@@ -32,10 +32,12 @@ mod tests {
 
     #[test]
     fn a_failed_run_is_kept_and_an_interrupted_one_or_another_seed_is_not() {
-        let (store, cell) = (tempfile::tempdir().unwrap(), Test::default());
+        let store = tempfile::tempdir().unwrap();
+        let cell = Test::default();
         assert_eq!(newest(store.path(), &cell), None);
         for (time, seed, problem) in [("1", 0, "older"), ("2", 0, "newer"), ("3", 0, INTERRUPTED), ("4", 9, "other")] {
-            let (dir, test) = (store.path().join(cell.name()).join(time), Test { seed, ..cell.clone() });
+            let dir = store.path().join(cell.name()).join(time);
+            let test = Test { seed, ..cell.clone() };
             let results =
                 analyze(&test, &Facts { problems: vec![problem.to_owned()], ..Facts::default() }, &[]).unwrap();
             std::fs::create_dir_all(&dir).unwrap();

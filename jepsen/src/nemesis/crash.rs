@@ -221,7 +221,8 @@ impl Nemesis {
                 return if victims.is_empty() { Err(error) } else { Ok(victims) };
             }
         };
-        let (began, mut last) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut last = None;
         while began.elapsed() < MOVE_TIMEOUT && victims().is_empty() && !stop.is_cancelled() {
             if let Some(job) = self.poll_job(id, &mut last).await {
                 if has_ended(job.phase()) {
@@ -317,13 +318,16 @@ mod tests {
             assert!(tried.contains_key(&draw(&all, &tried, &mut rng)));
         }
         let both = points(Fault::CrashTxn).len() + points(Fault::CrashMove).len();
-        let (of_others, of_operators, of_defects) = (Place::ALL.len() - 3, 2 * 2, Moment::ALL.len());
+        let of_others = Place::ALL.len() - 3;
+        let of_operators = 2 * 2;
+        let of_defects = Moment::ALL.len();
         assert_eq!(both + of_others + of_operators + of_defects, CrashPoint::all().count());
     }
 
     #[test]
     fn every_move_phase_is_drawn() {
-        let (mut rng, mut tried) = (StdRng::seed_from_u64(1), BTreeMap::new());
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut tried = BTreeMap::new();
         let all = points(Fault::CrashMove);
         for n in 0..12 {
             // The first points are not reached, so they do not count.

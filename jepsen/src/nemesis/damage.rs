@@ -83,7 +83,8 @@ pub(super) fn files(directory: &Path, suffix: &str) -> Vec<(PathBuf, u64)> {
 /// Returns the byte ranges of each batch's entries and index.
 fn batches(bytes: &[u8]) -> Vec<(Range<usize>, Range<usize>)> {
     let number = |at: usize| Some(u64::from_be_bytes(bytes.get(at..at + 8)?.try_into().ok()?));
-    let (mut found, mut at) = (Vec::new(), LOG_HEAD);
+    let mut found = Vec::new();
+    let mut at = LOG_HEAD;
     while let (Some(length), Some(index)) = (number(at).map(|head| head >> 8), number(at + 8)) {
         let (Ok(length), Ok(index)) = (usize::try_from(length), usize::try_from(index)) else { break };
         if index < BATCH_HEAD || index >= length || at + length > bytes.len() {
@@ -203,7 +204,8 @@ mod tests {
         let file = |name: &str, bytes| (PathBuf::from(name), bytes);
         assert_eq!(choose(&[], &[], &mut rng), None);
         assert_eq!(choose(&[], &[file("1.raftlog", 100)], &mut rng), None, "the newest log holds next to nothing");
-        let (tables, logs) = ([file("1.sst", 5), file("2.sst", 9)], [file("1.raftlog", 9000), file("2.raftlog", 9000)]);
+        let tables = [file("1.sst", 5), file("2.sst", 9)];
+        let logs = [file("1.raftlog", 9000), file("2.raftlog", 9000)];
         let seen: BTreeSet<_> = (0..300)
             .filter_map(|_| choose(&tables, &logs, &mut rng))
             .map(|(path, how)| format!("{how:?} {}", path.display()))

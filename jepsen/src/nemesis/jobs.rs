@@ -105,7 +105,8 @@ impl Nemesis {
     /// Lets the moves that a round has left finish, because they would block those of later rounds. The recovery phase
     /// reports any that never do.
     pub(crate) async fn finish_moves(&self, within: Duration) {
-        let (until, running) = (Instant::now() + within, JobFilter { ended: Some(false), ..JobFilter::default() });
+        let until = Instant::now() + within;
+        let running = JobFilter { ended: Some(false), ..JobFilter::default() };
         while Instant::now() < until {
             let jobs = self.client.jobs(&running).await;
             if jobs.as_ref().is_ok_and(Vec::is_empty) {
@@ -140,7 +141,8 @@ impl Nemesis {
         if *last != now {
             *last = now;
             let phase = job.phase().as_str_name().trim_start_matches("PHASE_").to_lowercase();
-            let (source, target) = (job.source_group, job.target_group);
+            let source = job.source_group;
+            let target = job.target_group;
             let mut what = json!({"job": id.0, "phase": phase, "epoch": job.epoch, "source": source, "target": target});
             if let [_, keyspace] = &self.prefixes[..] {
                 what["in_keyspace"] = (job.start >= keyspace).into();

@@ -63,7 +63,8 @@ impl Nemesis {
         stop: &CancellationToken,
     ) -> Result<Attempt> {
         let all = self.allowed(points(fault))?;
-        let (mut stalls, mut unreached) = (Vec::new(), 0);
+        let mut stalls = Vec::new();
+        let mut unreached = 0;
         for _ in 0..rng.random_range(3..=6) {
             if stop.is_cancelled() {
                 break;
@@ -182,7 +183,8 @@ impl Nemesis {
         stop: &CancellationToken,
         enough: impl Fn() -> bool,
     ) -> bool {
-        let (began, mut last) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut last = None;
         while Instant::now() < until && !stop.is_cancelled() && !enough() {
             if let Some(job) = self.poll_job(id, &mut last).await {
                 if has_ended(job.phase()) {

@@ -80,7 +80,8 @@ impl Nemesis {
         }
 
         self.inject(scenario, owner, &nodes)?;
-        let (injected, stalls) = (Instant::now(), fault == Fault::StalledDisk);
+        let injected = Instant::now();
+        let stalls = fault == Fault::StalledDisk;
         let recovery_ms = if stalls { DISK_RECOVERY_MS } else { NETWORK_RECOVERY_MS };
         if stalls {
             self.fill_log_queue(&keys[0].1).await;
@@ -123,7 +124,9 @@ impl Nemesis {
     }
 
     fn inject(&self, scenario: Scenario, owner: &str, nodes: &[u64]) -> Result<()> {
-        let (net, leader, middle) = (&self.cluster.net, nodes[0], nodes.len() / 2);
+        let net = &self.cluster.net;
+        let leader = nodes[0];
+        let middle = nodes.len() / 2;
         let cut = |links| net.change(|faults| faults.cut(owner, links));
         match scenario {
             Scenario::SlowLinks => net.slow_links(owner, nodes, ROUND_TRIP_MS),
@@ -146,7 +149,8 @@ impl Nemesis {
         let _paused = self.traffic.write().await;
         let mut puts = JoinSet::new();
         for n in 0..24 {
-            let (client, key) = (self.client.clone(), format!("{prefix}/fill/{n}"));
+            let client = self.client.clone();
+            let key = format!("{prefix}/fill/{n}");
             puts.spawn(async move { client.put(key, vec![0; LOG_QUEUE_BYTES as usize / 16]).await });
         }
         // The writes that do not fit are expected to time out.

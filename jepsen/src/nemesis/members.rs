@@ -24,7 +24,8 @@ impl Nemesis {
     pub(super) async fn members(&self, rng: &mut StdRng) -> Result<Attempt> {
         let groups = self.client.groups().await.map_err(|error| anyhow!("{error}"))?;
         let Some(group) = groups.choose(rng) else { return Ok(Attempt::skipped("no groups")) };
-        let (id, holders) = (GroupId(group.group_id), holders_of(group));
+        let id = GroupId(group.group_id);
+        let holders = holders_of(group);
         let Some(leaving) = holders.choose(rng).copied() else {
             return Ok(Attempt::skipped("the group has no replicas"));
         };

@@ -25,7 +25,8 @@ impl Nemesis {
         let mut options = MergeOptions::default();
         options.max_pause = Some(LONG_PAUSE);
         let plan = self.client.plan_merge(RouteId(left.route_id), RouteId(right.route_id), options).await?;
-        let (began, mut last) = (Instant::now(), None);
+        let began = Instant::now();
+        let mut last = None;
         while !stop.is_cancelled() {
             match self.client.advance_merge(&plan, options, ACTOR).await {
                 Ok(MergeProgress::Merged(..)) => {

@@ -74,11 +74,13 @@ impl Nemesis {
 
     /// Returns whether the activity began on the node in time.
     async fn wait_for_activity(&self, node: u64, activity: Activity) -> bool {
-        let (until, mut had) = (Instant::now() + ACTIVITY_TIMEOUT, self.moved_tables(node));
+        let until = Instant::now() + ACTIVITY_TIMEOUT;
+        let mut had = self.moved_tables(node);
         let mut since = self.cluster.log_len(node);
         while Instant::now() < until {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let (logged, mut logs) = (self.cluster.log_since(node, since), Logs::default());
+            let logged = self.cluster.log_since(node, since);
+            let mut logs = Logs::default();
             since += logged.len() as u64;
             parse(&logged, node, &mut logs);
             let wrote =

@@ -116,7 +116,9 @@ impl Nemesis {
         let Some((target, nodes)) = self.running(rng).await else { return Ok(Attempt::skipped("no such node")) };
         let (call, only) = draw_call(fault, rng);
         let since = self.fail_once(&nodes, call, only).await?;
-        let (mut met, mut affected, mut all_noticed) = (Vec::new(), Vec::new(), true);
+        let mut met = Vec::new();
+        let mut affected = Vec::new();
+        let mut all_noticed = true;
         for (node, since) in nodes.iter().zip(since) {
             let Some(failed) = self.cluster.control(*node)?.failed()? else { continue };
             let file = failed.file.strip_prefix(self.cluster.data_dir(*node)).unwrap_or(&failed.file);

@@ -49,12 +49,14 @@ impl Namespaces {
     }
 
     fn make(&self) -> Result<()> {
-        let (bridge, subnet) = (format!("{BRIDGE}{}", self.pid), self.subnet);
+        let bridge = format!("{BRIDGE}{}", self.pid);
+        let subnet = self.subnet;
         sh("ip", &["link", "add", &bridge, "type", "bridge"])?;
         sh("ip", &["addr", "add", &format!("10.213.{subnet}.254/24"), "dev", &bridge])?;
         sh("ip", &["link", "set", &bridge, "up"])?;
         for node in 1..=self.nodes {
-            let (namespace, link) = (self.namespace(node), format!("{LINK}{}n{node}", self.pid));
+            let namespace = self.namespace(node);
+            let link = format!("{LINK}{}n{node}", self.pid);
             sh("ip", &["netns", "add", &namespace])?;
             sh("ip", &["link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &namespace])?;
             sh("ip", &["link", "set", &link, "master", &bridge, "up"])?;

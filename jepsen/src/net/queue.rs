@@ -43,7 +43,8 @@ impl Queue {
     /// Opens the queue inside of a namespace.
     pub fn open(namespace: &str) -> Result<Queue> {
         let queue = Queue { waits: Arc::default(), stop: Arc::default() };
-        let (waits, stop) = (Arc::clone(&queue.waits), Arc::clone(&queue.stop));
+        let waits = Arc::clone(&queue.waits);
+        let stop = Arc::clone(&queue.stop);
         let path = format!("/run/netns/{namespace}");
         let (opened, answer) = channel();
         std::thread::spawn(move || match enter(&path).and_then(|()| Socket::open()) {

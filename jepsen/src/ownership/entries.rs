@@ -78,7 +78,8 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
                 if let Some(owned) = spans.iter().find(|span| is_met(span)) {
                     problems.push(format!("group {group} acquires {} at {index} but owns {owned:?}", range(change)));
                 }
-                let (start, end) = (start.clone(), end.clone());
+                let start = start.clone();
+                let end = end.clone();
                 spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
             }
             "join-intervals" => {
@@ -89,7 +90,8 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
                     problems.push(format!("group {group} joins {} at {index} but owns {parts:?}", range(change)));
                 }
                 parts.into_iter().for_each(|part| part.until = Some(*index));
-                let (start, end) = (start.clone(), end.clone());
+                let start = start.clone();
+                let end = end.clone();
                 spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
             }
             "require-version" => {
@@ -99,7 +101,8 @@ fn spans(changes: &[Change], problems: &mut Vec<String>) -> Vec<Span> {
                     problems.push(format!("group {group} requires {version} of {} but owns {met:?}", range(change)));
                 }
                 spans.extend(met.iter().flat_map(|whole| cut(whole, change)));
-                let (start, end) = (start.clone(), end.clone());
+                let start = start.clone();
+                let end = end.clone();
                 spans.push(Span { group: *group, start, end, version: *version, from: *index, until: None });
             }
             "release-range" => match spans.iter().position(is_met) {
@@ -182,7 +185,8 @@ fn handed_over(active: &Change, changes: &[Change], clocks_agree: bool) -> Resul
     let Some(base) = changes.iter().filter(|change| change.job == active.job).find(scanned) else {
         return Err(format!("{what}, but the source checksum is missing"));
     };
-    let (rows, checksum) = (base.rows.wrapping_add(closed.rows), base.checksum.wrapping_add(closed.checksum));
+    let rows = base.rows.wrapping_add(closed.rows);
+    let checksum = base.checksum.wrapping_add(closed.checksum);
     if closed.armed_at != active.armed_at || (rows, checksum) != (active.rows, active.checksum) {
         return Err(format!(
             "{what} with {} rows, checksum {:032x}; the source had {rows}, {checksum:032x}",

@@ -161,7 +161,8 @@ pub fn check(logs: &Logs, maps: &BTreeMap<u64, Vec<Row>>, history: &[Event], clo
         found.problems.push("the logs contain no writes".to_owned());
     }
     let writes = check_writes(&logs.writes, &entries.changes, &entries.spans, maps);
-    (found.writes, found.writes_by_known_maps) = (writes.checked, writes.by_known_maps);
+    found.writes = writes.checked;
+    found.writes_by_known_maps = writes.by_known_maps;
     found.problems.extend(writes.problems);
     if found.writes > 0 && found.writes_by_known_maps == 0 {
         found.problems.push("no write was routed by an observed map".to_owned());

@@ -27,7 +27,8 @@ pub(super) fn check_terms(leads: &[(u64, Lead)]) -> Vec<String> {
     }
     let mut leaders = BTreeMap::new();
     let twice = leads.iter().filter_map(|(node, lead)| {
-        let (other, Lead { group, term }) = (leaders.insert(*lead, *node)?, lead);
+        let other = leaders.insert(*lead, *node)?;
+        let Lead { group, term } = lead;
         Some(format!("{LED_TWICE}: {term} of group {group}, by node {other} and by node {node}"))
     });
     twice.take(MAX_PROBLEMS).collect()

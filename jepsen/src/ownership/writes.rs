@@ -66,7 +66,9 @@ fn out_of_order(writes: &[Write]) -> Vec<String> {
     let mut problems = Vec::new();
     for group in all.chunk_by(|one, other| one.group == other.group) {
         // The highest timestamps so far: overall, of comparisons, and per key.
-        let (mut newest, mut compared, mut versions) = (0, 0, BTreeMap::new());
+        let mut newest = 0;
+        let mut compared = 0;
+        let mut versions = BTreeMap::new();
         let mut reported = BTreeSet::new();
         // Writes within one entry are unordered.
         for entry in group.chunk_by(|one, other| one.index == other.index) {
@@ -98,7 +100,8 @@ fn parts<'a, T>(
     holder: impl Fn(&str) -> Option<&'a T>,
     end: impl Fn(&'a T) -> &'a String,
 ) -> Vec<&'a T> {
-    let (mut parts, mut key) = (Vec::new(), write.key.as_str());
+    let mut parts = Vec::new();
+    let mut key = write.key.as_str();
     while let Some(part) = holder(key) {
         parts.push(part);
         key = end(part);
@@ -144,7 +147,8 @@ fn fences(changes: &[Change]) -> Vec<Fence> {
         let open = |(of, fence): &&mut (u64, Fence)| of == job && fence.group == *group && fence.until.is_none();
         match change.step.as_str() {
             "apply-write-fence" => {
-                let (start, end) = (start.clone(), end.clone());
+                let start = start.clone();
+                let end = end.clone();
                 fences.push((*job, Fence { group: *group, start, end, from: *index, until: None }));
             }
             "clear" | "release-range" | "retire" => {

@@ -111,7 +111,8 @@ pub(super) async fn wait_quiescent(client: &Client, healed: Instant, facts: &mut
 
 /// Polls, retries and resumes moves until all have ended.
 async fn end_moves(client: &Client, until: Instant, facts: &mut Facts) -> BTreeMap<u64, Watched> {
-    let (began, mut watched) = (Instant::now(), BTreeMap::new());
+    let began = Instant::now();
+    let mut watched = BTreeMap::new();
     let filter = JobFilter { ended: Some(false), ..JobFilter::default() };
     loop {
         let left = match client.jobs(&filter).await {
@@ -171,7 +172,8 @@ pub struct Comparisons {
 /// counts.
 pub(super) async fn compare_while_busy(client: Client, halt: CancellationToken) -> (Vec<String>, Comparisons) {
     let client = client.with_deadline(Duration::from_secs(5));
-    let (mut problems, mut comparisons) = (Vec::new(), Comparisons::default());
+    let mut problems = Vec::new();
+    let mut comparisons = Comparisons::default();
     let mut groups = Cluster::groups();
     for turn in 0.. {
         if halt.run_until_cancelled(tokio::time::sleep(COMPARE_INTERVAL)).await.is_none() || problems.len() > 3 {

@@ -189,7 +189,8 @@ impl Test {
     /// Rejects a liveness check that would have no healthy majority, and faults that cannot run together.
     fn validate(&self) -> Result<()> {
         for fault in self.nemeses.iter().filter(|fault| fault.checks_liveness()) {
-            let (name, least) = (fault.name(), if *fault == Fault::PartialPartition { 5 } else { 3 });
+            let name = fault.name();
+            let least = if *fault == Fault::PartialPartition { 5 } else { 3 };
             ensure!(self.nemeses.len() == 1, "{name} checks liveness; run it without other faults");
             ensure!(self.nodes >= least && self.nodes % 2 == 1, "{name} needs an odd number of nodes, {least} or more");
         }
@@ -416,7 +417,8 @@ async fn drive(
 ) -> Result<()> {
     let client = cluster.client(None, DEADLINE).await?;
     wait_for_owners(&client).await?;
-    let (mut gateways, mut plain) = (Vec::new(), Vec::new());
+    let mut gateways = Vec::new();
+    let mut plain = Vec::new();
     for node in cluster.nodes() {
         gateways.push(cluster.client(Some(node), DEADLINE).await?);
         plain.push(cluster.plain_client(node, DEADLINE).await?);
@@ -432,7 +434,8 @@ async fn drive(
         turn: 0,
         prefix: test.prefix(),
     };
-    let (mut sides, mut prefixes) = (vec![default], vec![test.prefix().into()]);
+    let mut sides = vec![default];
+    let mut prefixes = vec![test.prefix().into()];
     if test.adopts() {
         prefixes.push(prepare_adoption(&client).await?);
         sides.push(sides[0].in_keyspace(KEYSPACE).await?);
@@ -450,11 +453,13 @@ async fn drive(
     let mut sampled = Vec::new();
     if test.aws {
         let (aws, keys) = AwsClient::prepare(cluster, &client, kinds).await?;
-        (sides[0].aws, sampled) = (Some(aws), keys);
+        sides[0].aws = Some(aws);
+        sampled = keys;
     }
     if test.s3 {
         let (s3, keys) = S3Client::prepare(cluster, &client).await?;
-        (sides[0].s3, sampled) = (Some(s3), keys);
+        sides[0].s3 = Some(s3);
+        sampled = keys;
     }
     if test.aged {
         age(&sides[0]).await?;
@@ -473,7 +478,8 @@ async fn drive(
     if test.nemeses.contains(&Fault::BadDisk) {
         start_repairs(&client).await?;
     }
-    let (halt, healed) = (stop.child_token(), CancellationToken::new());
+    let halt = stop.child_token();
+    let healed = CancellationToken::new();
     let traffic = Arc::default();
     let mut clients = JoinSet::new();
     let mut keys: Vec<(Kind, Arc<AtomicU64>)> = Vec::new();
@@ -599,7 +605,9 @@ async fn drive(
     facts.log_bytes_at_end = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
     healed.cancel();
     watcher.await.context("the route watcher failed")?;
-    (facts.maps_seen, facts.maps_skipped, facts.owners_seen) = (maps.seen(), maps.skipped(), maps.owners_seen());
+    facts.maps_seen = maps.seen();
+    facts.maps_skipped = maps.skipped();
+    facts.owners_seen = maps.owners_seen();
     facts.maps = maps.rows();
     facts.problems.extend(maps.problems());
     if stop.is_cancelled() {
@@ -683,7 +691,8 @@ mod tests {
     #[test]
     fn warnings_are_counted_from_a_log_offset() {
         let dir = tempfile::tempdir().unwrap();
-        let (before, after) = ("WARN a: early\n", "INFO b: well\nWARN a: late\n");
+        let before = "WARN a: early\n";
+        let after = "INFO b: well\nWARN a: late\n";
         std::fs::write(dir.path().join("n1.log"), format!("{before}{after}")).unwrap();
         std::fs::write(dir.path().join("n2.log"), before).unwrap();
         let warnings = |from: [u64; 3]| count_warnings(dir.path(), (1..).zip(from.map(|from| from..1_000)));

@@ -77,7 +77,8 @@ pub(super) async fn run_nemeses(
             Some(at_once) => (turns.next(at_once), left.min(ROUND)),
             None => ((0..nemeses.len()).collect(), left),
         };
-        let (breaking, mut working) = (stop.child_token(), JoinSet::new());
+        let breaking = stop.child_token();
+        let mut working = JoinSet::new();
         for number in active {
             let (fault, nemesis) = &nemeses[number];
             working.spawn(nemesis.clone().run(*fault, number, test.seed.wrapping_add(round), breaking.clone()));
@@ -172,7 +173,8 @@ mod tests {
     #[test]
     fn rounds_are_fair_and_have_no_duplicates() {
         for (count, at_once) in [(7, 3), (30, 3), (2, 3), (1, 1), (0, 3)] {
-            let (mut turns, mut had) = (Turns::new(count, 5), vec![0_usize; count]);
+            let mut turns = Turns::new(count, 5);
+            let mut had = vec![0_usize; count];
             for _ in 0..50 {
                 let drawn = turns.next(at_once);
                 assert_eq!(
@@ -181,7 +183,8 @@ mod tests {
                     "{drawn:?}"
                 );
                 drawn.iter().for_each(|one| had[*one] += 1);
-                let (least, most) = (had.iter().min(), had.iter().max());
+                let least = had.iter().min();
+                let most = had.iter().max();
                 assert!(most.zip(least).is_none_or(|(most, least)| most - least <= 1), "{had:?}");
             }
         }

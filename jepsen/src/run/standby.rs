@@ -67,7 +67,8 @@ impl Sites {
 
     /// Repeats a command until it succeeds.
     async fn complete(&self, cluster: &Cluster, line: &str) -> Result<()> {
-        let (deadline, mut process) = (Instant::now() + READY_TIMEOUT, self.start(cluster, line)?);
+        let deadline = Instant::now() + READY_TIMEOUT;
+        let mut process = self.start(cluster, line)?;
         loop {
             ensure!(Instant::now() < deadline, "`drover {line}` does not succeed; see commands.log");
             sleep(Duration::from_millis(200)).await;
@@ -84,7 +85,8 @@ impl Sites {
         const FOLLOW: &str = "standby follow backups";
         const PROMOTE: &str = "standby promote backups --yes";
         self.complete(&self.source, "backup create backups").await?;
-        let (mut schedule, mut follower) = (self.start(&self.source, SCHEDULE)?, self.start(&self.standby, FOLLOW)?);
+        let mut schedule = self.start(&self.source, SCHEDULE)?;
+        let mut follower = self.start(&self.standby, FOLLOW)?;
         let mut reached = Vec::new();
         while !halt.is_cancelled() || reached.len() < MIN_BACKUPS {
             sleep(Duration::from_millis(random.random_range(500..3_000))).await;
@@ -137,9 +139,11 @@ impl Sites {
 
     /// Compares the source at the time of a backup with the standby at `at`, or now.
     async fn compare(&self, backup_at: u64, at: Option<u64>) -> Result<()> {
-        let (expected, found) = (rows(&self.clients[0], Some(backup_at)).await?, rows(&self.clients[1], at).await?);
+        let expected = rows(&self.clients[0], Some(backup_at)).await?;
+        let found = rows(&self.clients[1], at).await?;
         let first = expected.iter().zip(&found).find(|(one, other)| one != other);
-        let (backup_at, lengths) = (Timestamp::from_raw(backup_at), (expected.len(), found.len()));
+        let backup_at = Timestamp::from_raw(backup_at);
+        let lengths = (expected.len(), found.len());
         ensure!(
             expected == found,
             "the standby differs from the backup at {backup_at}: {lengths:?} rows, first {first:?}"

@@ -31,7 +31,8 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs operations until `halt`.
     pub async fn run(mut self, halt: CancellationToken) {
-        let (mut next, in_keyspace) = (Instant::now(), self.clients.is_in_keyspace());
+        let mut next = Instant::now();
+        let in_keyspace = self.clients.is_in_keyspace();
         loop {
             // Exponential delays keep clients from synchronizing.
             next += self.pause.mul_f64(-(1.0 - self.generator.pause()).ln());

@@ -37,7 +37,8 @@ async fn send_thrice<'a, F: Future>(clients: &'a Clients, send: impl Fn(&'a Clie
 
 /// Repeats an atomic increment with one idempotency key, and determines the outcome.
 async fn increment(clients: &Clients, request: &Request, key: Bytes) -> Completion {
-    let (idempotency, op) = (clients.own.new_idempotency(), Atomic::Increment { by: 1, ttl: None });
+    let idempotency = clients.own.new_idempotency();
+    let op = Atomic::Increment { by: 1, ttl: None };
     let sent = send_thrice(clients, |gateway| gateway.write_atomic(key.clone(), op.clone(), &idempotency)).await;
     if let Ok(AtomicAnswer::Incremented { commit_ts, count }) = sent {
         return Completion::ok(json!({"key": request.value["key"], "holds": count})).at(commit_ts.raw());
@@ -93,7 +94,8 @@ pub(super) async fn counter(clients: &Clients, request: &Request) -> Result<Comp
             Ok(Completion::ok(value).at(commit_ts.raw()))
         }
         Some(_) => {
-            let (value, error) = (request.value.clone(), Some("the counter was changed meanwhile".to_owned()));
+            let value = request.value.clone();
+            let error = Some("the counter was changed meanwhile".to_owned());
             Ok(Completion { kind: Type::Fail, value, ts: None, error })
         }
         None => Ok(unclear("outcome unknown after three attempts and a settle")),

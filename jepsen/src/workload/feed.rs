@@ -60,7 +60,8 @@ impl Mirror {
     /// If the hold is refused.
     pub async fn start(clients: &Clients, recorder: &Arc<Recorder>, seed: u64) -> Result<Self> {
         hold_history(&clients.own.with_deadline(READY_TIMEOUT), NAME).await?;
-        let (clients, recorder) = (clients.clone(), Arc::clone(recorder));
+        let clients = clients.clone();
+        let recorder = Arc::clone(recorder);
         let shared = Arc::new(Shared { clients, recorder, end: OnceLock::new(), commits: Mutex::default() });
         let task = tokio::spawn(Arc::clone(&shared).run(StdRng::seed_from_u64(seed)));
         Ok(Self { shared, task })
@@ -82,7 +83,8 @@ impl Mirror {
         self.shared.end.get_or_init(|| now);
         let ended = timeout(READY_TIMEOUT, &mut self.task).await.context("it did not catch up after healing")?;
         let [start, end] = ended??;
-        let (keys, mut mirrored) = (self.shared.keys(), Mirrored::default());
+        let keys = self.shared.keys();
+        let mut mirrored = Mirrored::default();
         let rows_at = async |at| clients.named(clients.own.snapshot(Some(at)).scan(keys.clone(), false, 0).await?);
         let text = |value: &[u8]| value.escape_ascii().to_string();
         mirrored.rows = rows_at(end).await?.into_iter().map(|(key, value)| (key, text(&value))).collect();
@@ -114,11 +116,13 @@ impl Shared {
     /// reached.
     async fn run(self: Arc<Self>, mut rng: StdRng) -> Result<[Timestamp; 2]> {
         let start = self.create().await?;
-        let (mut previous, mut number) = (None::<Consumer<'_>>, 0);
+        let mut previous = None::<Consumer<'_>>;
+        let mut number = 0;
         loop {
             number += 1;
             let client = self.clients.gateways.choose(&mut rng).filter(|_| rng.random_bool(0.5));
-            let (client, batches) = (client.unwrap_or(&self.clients.own), rng.random_range(1..8));
+            let client = client.unwrap_or(&self.clients.own);
+            let batches = rng.random_range(1..8);
             let outlast = async {
                 match previous.take() {
                     Some(mut previous) => previous.consume(usize::MAX).await,
@@ -199,7 +203,8 @@ impl Consumer<'_> {
 
     /// Applies a batch in a new transaction, also if an earlier one has an unknown outcome.
     async fn commit(&self, batch: &FeedBatch) -> Result<Outcome, Error> {
-        let (Shared { clients, recorder, commits, .. }, txn) = (self.shared, self.client.begin());
+        let Shared { clients, recorder, commits, .. } = self.shared;
+        let txn = self.client.begin();
         for event in &batch.events {
             let name = clients.name(&event.key)?;
             let [copy, count] = [COPIES, COUNTS].map(|prefix| clients.key(&format!("{prefix}{name}")));

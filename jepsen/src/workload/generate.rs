@@ -115,7 +115,8 @@ impl Generator {
             self.in_keys = 1;
         }
         if others > self.keys {
-            (self.keys, self.in_keys) = (others, 1);
+            self.keys = others;
+            self.in_keys = 1;
         }
         match self.kind {
             Kind::Append => self.transaction("append", "append"),
@@ -194,7 +195,8 @@ impl Generator {
 
     /// The queues grow and drain in turn, so that they both outgrow their heads and block their consumers.
     fn queue(&mut self) -> Request {
-        let (key, pushes) = (self.range("queue", 0), if self.drawn % 40 < 15 { 0.8 } else { 0.25 });
+        let key = self.range("queue", 0);
+        let pushes = if self.drawn % 40 < 15 { 0.8 } else { 0.25 };
         match self.rng.random_bool(pushes) {
             true => Request { f: "push", value: json!({"key": key, "element": self.unique()}) },
             false => Request { f: "pop", value: json!({"key": key, "blocks": self.rng.random_bool(0.5)}) },
@@ -202,7 +204,8 @@ impl Generator {
     }
 
     fn index(&mut self) -> Request {
-        let (n, dice) = (self.rng.random_range(0..3), self.rng.random_range(0..7));
+        let n = self.rng.random_range(0..3);
+        let dice = self.rng.random_range(0..7);
         match ["write", "write", "touch", "unindex", "delete"].get(dice) {
             Some(f) => Request { f, value: json!({"key": self.range("index", n), "value": self.unique()}) },
             None => Request { f: "audit", value: Value::Null },
@@ -223,7 +226,8 @@ impl Generator {
         if let Some(value) = self.finished() {
             return Request { f: "ack", value };
         }
-        let (key, adds) = (self.range("stream", 0), if self.drawn % 60 < 15 { 0.7 } else { 0.2 });
+        let key = self.range("stream", 0);
+        let adds = if self.drawn % 60 < 15 { 0.7 } else { 0.2 };
         if self.rng.random_bool(adds) {
             return Request { f: "add", value: json!({"key": key, "element": self.unique()}) };
         }
@@ -243,7 +247,8 @@ impl Generator {
                 Request { f: "send", value: json!({"group": self.rng.random_range(0..5), "element": self.unique()}) }
             }
             None => {
-                let (limit, wait_s) = (self.rng.random_range(1..=4), u8::from(self.rng.random_ratio(1, 4)));
+                let limit = self.rng.random_range(1..=4);
+                let wait_s = u8::from(self.rng.random_ratio(1, 4));
                 Request { f: "receive", value: json!({"limit": limit, "wait_s": wait_s}) }
             }
         }
@@ -284,7 +289,8 @@ impl Generator {
     /// A `swap` client stays with a key for a while, so that its ETag may be current. The others all share one key.
     fn object(&mut self) -> Request {
         let range = if self.kind == Kind::Swap { self.client + self.drawn / 10 } else { self.keys };
-        let (value, seen) = (self.unique(), self.last.take().and_then(|seen| seen.value));
+        let value = self.unique();
+        let seen = self.last.take().and_then(|seen| seen.value);
         let cas = |expect, update| Action::Cas { expect, update };
         let (f, action) = match (self.kind, seen, self.rng.random_range(0..10)) {
             (Kind::Create, ..) if self.in_keys == 1 => ("create", cas(Expect::Absent, Some(value))),

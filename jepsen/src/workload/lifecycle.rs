@@ -53,7 +53,8 @@ pub async fn final_reads(
         loop {
             recorder.invoke(&who, request.f, request.value.clone());
             let ended = perform(kind, clients, &request).await;
-            let (is_read, why) = (ended.kind == Type::Ok, ended.error.clone());
+            let is_read = ended.kind == Type::Ok;
+            let why = ended.error.clone();
             // Only a consumer group's reads have an effect, so another unknown outcome counts as a failure.
             let kind_of_end = if is_read || kind == Kind::Stream { ended.kind } else { Type::Fail };
             recorder.end(&who, request.f, Completion { kind: kind_of_end, ..ended });

@@ -158,7 +158,8 @@ async fn expiry(clients: &Clients, request: &Request) -> Result<Completion, Erro
     let key = |name: &str| clients.key(args[name].as_str().unwrap_or_default());
     let ts = match request.f {
         "read" => {
-            let (keys, at) = (all_expiring(args["set"].as_u64().unwrap_or(0)), args["at"].as_u64());
+            let keys = all_expiring(args["set"].as_u64().unwrap_or(0));
+            let at = args["at"].as_u64();
             let wanted = keys.iter().map(|key| clients.key(key)).collect();
             let got = clients.own.batch_get(wanted, at.map(Timestamp::from_raw)).await?;
             let found = keys.iter().zip(got.versions).filter_map(|(key, version)| Some((key, version?)));
@@ -208,7 +209,8 @@ async fn predicate(clients: &Clients, request: &Request) -> Result<Completion, E
         return Ok(Completion::ok(json!({"pair": request.value["pair"], "rows": found})));
     }
     if !rows.is_empty() {
-        let (value, error) = (request.value.clone(), Some("the ranges are not empty".to_owned()));
+        let value = request.value.clone();
+        let error = Some("the ranges are not empty".to_owned());
         return Ok(Completion { kind: Type::Fail, value, ts: None, error });
     }
     let which = usize::from(request.value["which"] == json!(1));

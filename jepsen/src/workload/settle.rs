@@ -23,7 +23,8 @@ pub(super) async fn settle(clients: &Clients, request: &Request) -> Result<Compl
     }
     let key = clients.key(request.value["key"].as_str().unwrap_or_default());
     let unclear = |error: &Error| {
-        let (value, error) = (request.value.clone(), Some(error.to_string()));
+        let value = request.value.clone();
+        let error = Some(error.to_string());
         Completion { kind: Type::Info, value, ts: None, error }
     };
     let send = async |turn: u64, name: &Idempotency| {
@@ -53,7 +54,8 @@ pub(super) async fn settle(clients: &Clients, request: &Request) -> Result<Compl
     };
     let again = written(send(2, &name).await);
     let holds = own.get(key.clone()).await.ok().map(|version| version.map_or(0, |version| version.commit_ts.raw()));
-    let (key, not_after) = (&request.value["key"], not_after.raw());
+    let key = &request.value["key"];
+    let not_after = not_after.raw();
     let value = json!({
         "key": key, "not_after": not_after, "first": first, "settled": settled, "again": again, "holds": holds
     });

@@ -52,7 +52,8 @@ pub(super) async fn tally(clients: &Clients, request: &Request) -> Result<Comple
     let set = request.value[0].as_u64().expect("the request names a set");
     let Some(row) = request.value[1].as_u64() else { return read(clients, set).await };
     let insert = Insert::deserialize(&request.value[2]).expect("the generator has drawn it");
-    let (txn, row_key) = (clients.own.begin(), clients.key(&format!("{}{row}", counter(&insert.range, set))));
+    let txn = clients.own.begin();
+    let row_key = clients.key(&format!("{}{row}", counter(&insert.range, set)));
     // The first key written is the primary: the row in half of the transactions, and a counter in the others.
     if row.is_multiple_of(2) {
         txn.put(row_key.clone(), "");
@@ -71,7 +72,9 @@ pub(super) async fn tally(clients: &Clients, request: &Request) -> Result<Comple
 }
 
 async fn read(clients: &Clients, set: u64) -> Result<Completion, Error> {
-    let (snapshot, mut rows, mut counters) = (clients.own.snapshot(None), Vec::new(), BTreeMap::new());
+    let snapshot = clients.own.snapshot(None);
+    let mut rows = Vec::new();
+    let mut counters = BTreeMap::new();
     for range in RANGES {
         let prefix = counter(range, set);
         for (key, value) in clients.named(snapshot.scan(clients.below(&prefix), false, 0).await?)? {

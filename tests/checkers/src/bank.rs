@@ -38,7 +38,9 @@ struct Snapshot<'a> {
 
 /// Checks a history of transfers and reads. A read whose timestamp is `null` is checked alone, and counted as omitted.
 pub fn check(events: &[Event]) -> Report {
-    let (ops, mut report, mut snapshots) = (operations(events), Report::default(), Vec::new());
+    let ops = operations(events);
+    let mut report = Report::default();
+    let mut snapshots = Vec::new();
     for op in ops.iter().filter(|op| op.invoke.f != "transfer") {
         let Some(end) = op.ok() else { continue };
         match (balances(&end.value), end.value["read_ts"].as_u64()) {
@@ -59,7 +61,8 @@ pub fn check(events: &[Event]) -> Report {
 /// # Errors
 /// Returns the name of the anomaly and an explanation.
 pub fn check_snapshot(balances: &[i64], accounts: usize, total: i64) -> Result<(), (&'static str, String)> {
-    let (count, sum) = (balances.len(), balances.iter().sum::<i64>());
+    let count = balances.len();
+    let sum = balances.iter().sum::<i64>();
     if count != accounts {
         return Err(("missing-accounts", format!("found {count} accounts, expected {accounts}: {balances:?}")));
     }
@@ -95,7 +98,8 @@ fn changes(ops: &[Op<'_>], snapshots: &[Snapshot<'_>]) -> (Vec<Finding>, u64) {
             None => unknown_transfers.push((op, change)),
         }
     }
-    let (mut found, mut omitted) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut omitted = 0;
     let mut before: Option<&Snapshot<'_>> = None;
     for snapshot in snapshots {
         let (since, held) = before.map_or((0, [INITIAL_BALANCE; ACCOUNTS as usize]), |before| (before.at, before.held));

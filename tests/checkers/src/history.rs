@@ -137,7 +137,8 @@ pub struct Recorder {
 
 impl Default for Recorder {
     fn default() -> Self {
-        let (events, acknowledged) = (Mutex::default(), AtomicUsize::new(0));
+        let events = Mutex::default();
+        let acknowledged = AtomicUsize::new(0);
         Self { began: Instant::now(), events, acknowledged, coordinators: Mutex::default() }
     }
 }
@@ -326,7 +327,8 @@ pub struct Span {
 /// Builds a history of operations named `f`, each with its own process. Operations whose times touch are concurrent.
 pub fn from_spans(f: &'static str, spans: &[Span]) -> Vec<Event> {
     let ends = spans.iter().enumerate().flat_map(|(n, span)| [(span.times[0], false, n), (span.times[1], true, n)]);
-    let (ends, recorder) = (BTreeSet::from_iter(ends), Recorder::new());
+    let ends = BTreeSet::from_iter(ends);
+    let recorder = Recorder::new();
     for &(_, is_end, n) in &ends {
         let who = ClientInfo::new(n as u64, f);
         match is_end {

@@ -28,10 +28,12 @@ pub fn check(datatype: Datatype, events: &[Event], budget: Duration) -> Report {
 /// Finds reads of values that no client had begun to write to that key (Kingsbury and Alvaro, "Elle", 2020, section
 /// 6.1). Such a value has no writer, so it appears in no cycle.
 fn garbage_reads(events: &[Event]) -> Vec<Finding> {
-    let (mut written, mut found) = (HashSet::new(), Vec::new());
+    let mut written = HashSet::new();
+    let mut found = Vec::new();
     for event in events {
         for step in event.value.as_array().into_iter().flatten() {
-            let (key, value) = (&step[1], &step[2]);
+            let key = &step[1];
+            let value = &step[2];
             match (event.kind, step[0] == "r") {
                 (Type::Invoke, false) => {
                     written.insert((key, value));
@@ -140,7 +142,8 @@ mod tests {
     fn list_anomalies_are_found() {
         let both = |at, list: &[u64]| read(at, list, list);
         let creates = |at, element: u64| ok(at, json!([["append", "x", element], ["r", "x", [element]]]));
-        let (first, second) = (|kind| append(1, 2, kind, 1), |kind| append(3, 4, kind, 2));
+        let first = |kind| append(1, 2, kind, 1);
+        let second = |kind| append(3, 4, kind, 2);
         let table = [
             ("appended", vec![first(Ok), second(Ok), append(5, 6, Info, 3), both(7, &[1, 2])], true),
             ("concurrent", vec![first(Ok), both(2, &[])], true),

@@ -8,7 +8,8 @@ use crate::{Finding, Report};
 
 /// Checks the successful operations that have a commit timestamp or a `read_ts` field.
 pub fn check(history: &[Event]) -> Report {
-    let (ops, mut found) = (operations(history), Vec::new());
+    let ops = operations(history);
+    let mut found = Vec::new();
     let mut owners: BTreeMap<u64, &Op<'_>> = BTreeMap::new();
     // Calls and returns in the order in which they happened.
     let mut events: Vec<(u64, bool, usize)> = Vec::new();

@@ -34,7 +34,8 @@ impl CephProxy {
         let counter = Arc::clone(&counts);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let (server, counter) = (server.clone(), Arc::clone(&counter));
+                let server = server.clone();
+                let counter = Arc::clone(&counter);
                 // The client sees a failure as a closed connection.
                 thread::spawn(move || relay(&client, &server, &counter));
             }
@@ -60,7 +61,8 @@ impl CephProxy {
 
 /// Serves one request, and closes the connection. Signed headers pass unchanged.
 fn relay(mut client: &TcpStream, server: &str, counts: &Counts) -> io::Result<()> {
-    let (mut reader, mut head) = (BufReader::new(client), String::new());
+    let mut reader = BufReader::new(client);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         if reader.read_line(&mut head)? == 0 {
             return Ok(());

@@ -145,7 +145,8 @@ impl Minio {
         }
 
         // The kernel sends the signal when the forking thread exits, so that thread must outlive the caller's.
-        let ((report, spawned), (parent_thread, dropped)) = (channel(), channel());
+        let (report, spawned) = channel();
+        let (parent_thread, dropped) = channel();
         std::thread::spawn(move || {
             let _ = report.send(command.spawn());
             let _ = dropped.recv();

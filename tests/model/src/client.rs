@@ -275,7 +275,10 @@ impl World {
                 self.at_group(route, |group| group.resolve(route.observed, attempt, start_ts, None).is_ok())?;
                 self.txn.stage = Stage::Idle;
             }
-            Request::GiveUp => (self.txn.given_up, self.txn.stage) = (self.txn.attempt, Stage::Idle),
+            Request::GiveUp => {
+                self.txn.given_up = self.txn.attempt;
+                self.txn.stage = Stage::Idle;
+            }
             Request::Unlock { route } => {
                 let Txn { given_up, start_ts, .. } = self.txn;
                 self.at_group(route, |group| group.resolve(route.observed, given_up, start_ts, None).is_ok())?;

@@ -118,7 +118,8 @@ pub struct World {
 
 impl World {
     fn write(&mut self, key: usize, row: Option<Row>) {
-        (self.rows[key], self.changed[key]) = (row, true);
+        self.rows[key] = row;
+        self.changed[key] = true;
     }
 
     fn alive(&self, rows: [Option<Row>; 2]) -> u8 {
@@ -148,7 +149,9 @@ impl ExpiryModel {
         let now = world.now;
         world.command = match (step, world.command) {
             (Step::Start, Idle | Postponing(..) | Running(_)) => {
-                (world.is_reserved, world.window_end, world.skipped_until) = (true, now + WINDOW, 0);
+                world.is_reserved = true;
+                world.window_end = now + WINDOW;
+                world.skipped_until = 0;
                 Postponing(0, None)
             }
             (Step::Fetch, Postponing(key @ 0..2, _)) => {

@@ -120,7 +120,9 @@ impl HealingModel {
     fn check(&self, node: &mut Node) {
         if node.fault.is_none() && !node.is_distrusted {
             node.has_given_up = node.is_dispensable && !self.has(Safeguard::Rechecked);
-            (node.is_waiting, node.is_dispensable, node.checks) = (false, false, 0);
+            node.is_waiting = false;
+            node.is_dispensable = false;
+            node.checks = 0;
             return;
         }
         node.checks = MAX_CHECKS.min(node.checks + 1);
@@ -132,12 +134,20 @@ impl HealingModel {
         };
         match self.action(node, subject) {
             Action::Retry | Action::Replace => {}
-            Action::RewriteLog => (node.fault, node.checks) = (None, 0),
-            Action::Restart => (node.is_waiting, node.checks) = (true, 0),
+            Action::RewriteLog => {
+                node.fault = None;
+                node.checks = 0;
+            }
+            Action::Restart => {
+                node.is_waiting = true;
+                node.checks = 0;
+            }
             Action::DistrustLog => {
                 node.knows_loss = node.is_lost;
                 node.is_distrusted = self.has(Safeguard::ProofSaved);
-                (node.fault, node.is_waiting, node.checks) = (None, true, 0);
+                node.fault = None;
+                node.is_waiting = true;
+                node.checks = 0;
             }
             Action::GiveUpLog => node.has_given_up = true,
         }
@@ -168,7 +178,8 @@ impl Model for HealingModel {
             _ if node.has_given_up => return None,
             Step::Fail(fault) if node.fault.is_none() && !node.is_waiting && world.faults < FAULTS => {
                 next.faults += 1;
-                (node.fault, node.checks) = (Some(fault), 0);
+                node.fault = Some(fault);
+                node.checks = 0;
                 node.is_lost |= fault == Fault::LiveEntry;
             }
             Step::Pass if matches!(node.fault, Some(Fault::Away { .. })) => node.fault = None,
@@ -185,7 +196,9 @@ impl Model for HealingModel {
             Step::Restart => {
                 // Only a running node can rewrite its log.
                 node.is_lost |= node.fault == Some(Fault::FlushedEntry);
-                (node.is_waiting, node.is_dispensable, node.checks) = (true, false, 0);
+                node.is_waiting = true;
+                node.is_dispensable = false;
+                node.checks = 0;
             }
             // One node that lags is enough, since the three are alike.
             Step::ToggleLag if at == 2 => node.is_lagging = !node.is_lagging,

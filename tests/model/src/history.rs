@@ -137,7 +137,8 @@ impl Model for HistoryModel {
 
     fn next_state(&self, world: &World, step: Step) -> Option<World> {
         use Safeguard::*;
-        let (mut next, now) = (*world, world.now);
+        let mut next = *world;
+        let now = world.now;
         let proposal = |advance_to| Some(Entry { advance_to, wanted: world.wanted.filter(|_| !world.is_off) });
         match step {
             Step::Tick if now < LAST_TIME => next.now += 1,
@@ -164,7 +165,11 @@ impl Model for HistoryModel {
                 next.neighbour = world.neighbour.filter(|_| world.entry.is_some());
             }
             Step::Recover => {
-                (next.safe_point, next.collected, next.promised, next.entry, next.copy) = (now, now, now, None, None);
+                next.safe_point = now;
+                next.collected = now;
+                next.promised = now;
+                next.entry = None;
+                next.copy = None;
                 next.kept = world.kept.filter(|_| !self.has(RecoveryForgets));
             }
             _ => return None,

@@ -171,7 +171,8 @@ impl Model for IdentityModel {
                 next.outdated = world.received;
             }
             Step::PeerRestarts => {
-                (next.heard, next.received) = (world.saved, world.outdated);
+                next.heard = world.saved;
+                next.received = world.outdated;
                 next.disks.iter_mut().for_each(|disk| disk.is_connected = false);
                 next.network.clear();
             }

@@ -88,7 +88,8 @@ impl Model for LatestModel {
                 next.snapshot = Some((world.now, world.live()));
             }
             Step::Reply => {
-                let (expiry, (at, in_snapshot)) = (world.read?, world.snapshot?);
+                let expiry = world.read?;
+                let (at, in_snapshot) = world.snapshot?;
                 let again = in_snapshot.filter(|_| self.without != Some(Safeguard::ExpiredReadAgain));
                 next.reply = Some(if at < expiry { Some(expiry) } else { again });
             }

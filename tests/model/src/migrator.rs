@@ -57,9 +57,11 @@ pub struct Decision {
 impl View<'_> {
     /// Decides the next step from this view.
     pub fn decide(&self, conditions: Conditions) -> Decision {
-        let (job, id) = (self.job, self.job.id);
+        let job = self.job;
+        let id = self.job.id;
         // Check for locks on the replica that serves the copy, which may not be the leader.
-        let (moves, rows) = (&self.replica.state.moves, &self.replica.rows);
+        let moves = &self.replica.state.moves;
+        let rows = &self.replica.rows;
         let locked = moves.source(id).is_some_and(|source| rows.oldest_lock(source.shard, &source.interval).is_some());
         let seen = Observed {
             source: self.source.state.moves.source_view(id),
@@ -155,7 +157,9 @@ impl View<'_> {
         };
         let rows = &self.replica.rows;
         let chunk = rows.export(kind, source.shard, &source.interval, source.safe_point, &from);
-        let (to, done, rows) = (chunk.cursor, chunk.done, chunk.rows);
+        let to = chunk.cursor;
+        let done = chunk.done;
+        let rows = chunk.rows;
         self.chunk(source.armed_at, ChunkRows::Copied { kind, from, to, done, rows }, None)
     }
 

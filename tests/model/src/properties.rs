@@ -112,7 +112,8 @@ pub fn composed(world: &World) -> bool {
 
 /// Checks [`NO_UNSAFE_SETTLE`].
 pub fn no_unsafe_settle(world: &World) -> bool {
-    let (version, forgotten) = (world.catalog.version(), world.ghost.forgotten);
+    let version = world.catalog.version();
+    let forgotten = world.ghost.forgotten;
     let mut serving = world.groups.iter().filter(|group| group.serves(version));
     forgotten == Timestamp::ZERO || !serving.any(|group| group.settles(forgotten))
 }

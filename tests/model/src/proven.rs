@@ -113,7 +113,10 @@ impl World {
         match self.unapplied.remove(0) {
             Entry::Write(at) => self.stored |= 1 << at,
             Entry::Lock => self.sees_lock = true,
-            Entry::Resolve(at) => (self.stored, self.sees_lock) = (self.stored | (1 << at), false),
+            Entry::Resolve(at) => {
+                self.stored |= (1 << at);
+                self.sees_lock = false;
+            }
             Entry::ReadFence => self.sees_fence = true,
         }
         self.proof = self.proof.map(|(read, behind)| (read, behind.saturating_sub(1)));
@@ -172,7 +175,8 @@ impl Model for ProvenModel {
     }
 
     fn next_state(&self, world: &World, step: Step) -> Option<World> {
-        let (mut next, is_locked) = (world.clone(), world.is_prepared && !world.is_resolved);
+        let mut next = world.clone();
+        let is_locked = world.is_prepared && !world.is_resolved;
         match step {
             Step::IssueTimestamp => _ = next.issue()?,
             Step::Register if world.own_write.is_none() => next.own_write = Some(next.issue()?),
@@ -197,7 +201,8 @@ impl Model for ProvenModel {
             }
             Step::Decide if is_locked && world.decided.is_none() => {
                 let at = next.issue()?;
-                (next.decided, next.committed) = (Some(at), world.committed | (1 << at));
+                next.decided = Some(at);
+                next.committed = world.committed | (1 << at);
             }
             Step::Resolve if is_locked => {
                 next.is_resolved = true;

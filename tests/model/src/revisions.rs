@@ -183,11 +183,17 @@ impl Model for RevisionModel {
         match action {
             Action::Upgrade => next.exempts = true,
             Action::Learn => next.knows_keyspace = true,
-            Action::Failover => (next.exempts, next.knows_keyspace) = (false, false),
+            Action::Failover => {
+                next.exempts = false;
+                next.knows_keyspace = false;
+            }
             Action::Snapshot => _ = next.issue(false),
             Action::Header if self.has(Safeguard::HeaderRoundsDown) => next.shown = (next.issued - next.origin) / STEP,
             Action::Header => next.shown = (next.issued - next.origin).div_ceil(STEP),
-            Action::Attach => (next.origin, next.shown) = (next.issue(self.has(Safeguard::OriginIsMultiple)), 0),
+            Action::Attach => {
+                next.origin = next.issue(self.has(Safeguard::OriginIsMultiple));
+                next.shown = 0;
+            }
             Action::Entry(is_etcd) => self.entry(&mut next, is_etcd),
             Action::Transact => self.transact(&mut next),
         }

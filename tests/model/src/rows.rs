@@ -148,7 +148,8 @@ impl Rows {
     /// Collects all garbage that the rules allow.
     pub fn collect(&mut self, rules: &GcRules) {
         for rule in rules.0.iter().filter(|rule| !rule.pinned) {
-            let (mut kept, mut is_dead) = (None::<Bytes>, false);
+            let mut kept = None::<Bytes>;
+            let mut is_dead = false;
             self.rows.retain(|(shard, (kind, name)), value| {
                 if *shard != rule.shard || *kind != RowKind::Version {
                     return true;

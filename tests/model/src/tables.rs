@@ -111,7 +111,8 @@ impl Model for TableModel {
     fn next_state(&self, world: &World, (node, step): Self::Action) -> Option<World> {
         use Safeguard::*;
         let requires = |safeguard, holds: bool| holds || self.without == Some(safeguard);
-        let (mut next, leader) = (*world, world.replicas[0]);
+        let mut next = *world;
+        let leader = world.replicas[0];
         let me = &mut next.replicas[node];
         let table_is_next = me.applied == READER && me.has_entry && world.is_committed;
         let is_admitted = match node {
@@ -123,7 +124,10 @@ impl Model for TableModel {
         match step {
             Step::Receive => me.has_file = true,
             Step::Admit if is_admitted => me.is_appending = true,
-            Step::Append if me.is_appending => (me.is_appending, me.has_entry) = (false, true),
+            Step::Append if me.is_appending => {
+                me.is_appending = false;
+                me.has_entry = true;
+            }
             Step::Truncate if !leader.has_entry => me.has_entry = false,
             Step::Lead if me.has_entry || world.majority(|voter| !voter.has_entry) => next.replicas.swap(0, node),
             Step::Ingest if table_is_next && me.has_file && requires(FlushBeforeIngest, me.flushed == READER) => {
@@ -139,11 +143,16 @@ impl Model for TableModel {
             Step::RemoveFile if is_unneeded => me.has_file = false,
             // A checkpoint may hold the rows although it ends before their entry.
             Step::InstallSnapshot if me.applied < leader.flushed => {
-                (me.applied, me.flushed, me.has_rows) = (leader.flushed, leader.flushed, leader.has_rows);
+                me.applied = leader.flushed;
+                me.flushed = leader.flushed;
+                me.has_rows = leader.has_rows;
                 me.is_purged = leader.flushed == TABLE;
                 me.has_entry |= me.is_purged;
             }
-            Step::Crash => (me.applied, me.is_appending) = (me.flushed, false),
+            Step::Crash => {
+                me.applied = me.flushed;
+                me.is_appending = false;
+            }
             _ => return None,
         }
         next.is_committed |= next.replicas[0].has_entry && next.majority(|replica| replica.has_entry);

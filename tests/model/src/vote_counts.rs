@@ -204,7 +204,8 @@ impl Model for VoteCountModel {
     fn next_state(&self, world: &World, step: Step) -> Option<World> {
         use Safeguard::*;
         use Step::*;
-        let (mut next, leader) = (world.clone(), world.nodes[0]);
+        let mut next = world.clone();
+        let leader = world.nodes[0];
         let begin = || Read { is_late: world.has_successor(), committed: None, is_served: false };
         match step {
             Receive(at) | Accept(at) | Acknowledge(at) | Vote(at) | Count(at) | Restart(at) | Replicate(at)

@@ -125,7 +125,8 @@ impl World {
         let mut ghost = Ghost::default();
         let scope = if scenario.beside || scenario.merges { Scope::Both } else { Scope::Key };
         for at in 1..=u64::from(scenario.versions) {
-            let (at, version) = (Timestamp::from_raw(at), Some(catalog.version()));
+            let at = Timestamp::from_raw(at);
+            let version = Some(catalog.version());
             groups[0].write(scope, version, at, &stored(true)).expect("the first writes are accepted");
             scope.indexes().iter().for_each(|key| ghost.acknowledged(*key, at, true));
         }
@@ -314,13 +315,15 @@ impl World {
                 next.catalog.update(|catalog| catalog.job_event(*job, Some(current), event.clone())).then_some(())?;
             }
             Action::ReleaseEarly => {
-                let (job, version) = (self.catalog.live().next()?, self.catalog.version());
+                let job = self.catalog.live().next()?;
+                let version = self.catalog.version();
                 self.group(job.source).serves(version).then_some(())?;
                 next.faulty_step(job, job.source, MoveStep::Release { version })?;
             }
             Action::ReuseShard => {
                 let job = self.catalog.live().next()?;
-                let (interval, shard) = (job.interval.clone(), self.group(job.target).state.owned.first()?.shard);
+                let interval = job.interval.clone();
+                let shard = self.group(job.target).state.owned.first()?.shard;
                 next.faulty_step(job, job.target, MoveStep::PrepareImport { interval, shard, source: job.source })?;
             }
             Action::Request(request) => next.execute(request)?,

@@ -156,11 +156,13 @@ async fn prepare(client: &Client, Options { workload, name, .. }: &Options) -> R
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let (options, mut workers) = (Arc::new(Options::parse()), Vec::new());
+    let options = Arc::new(Options::parse());
+    let mut workers = Vec::new();
     let duration = Duration::try_from_secs_f64(options.seconds).context("invalid --seconds")?;
     for address in options.endpoints.iter().cycle().take(options.clients as usize) {
         let client = Client::new(Default::default(), address).with_timeout(TIMEOUT);
-        let (queue_url, options) = (prepare(&client, &options).await?, Arc::clone(&options));
+        let queue_url = prepare(&client, &options).await?;
+        let options = Arc::clone(&options);
         workers.push(Worker {
             options,
             client,

@@ -96,7 +96,8 @@ impl Worker {
     /// Runs step number `step` of all clients' steps.
     async fn step(&mut self, step: u64) -> Result<()> {
         let Options { workload, keys, value_bytes, pipeline, .. } = *self.options;
-        let (random_key, value) = (|| key("bench", rand::random_range(0..keys)), || random_value(value_bytes));
+        let random_key = || key("bench", rand::random_range(0..keys));
+        let value = || random_value(value_bytes);
         let batch = step * BATCH..keys.min((step + 1) * BATCH);
         match workload {
             Workload::Fill => drop(self.timed("MSET", batch.flat_map(|n| [key("bench", n), value()]).collect()).await?),
@@ -139,7 +140,8 @@ impl Worker {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let (options, mut workers) = (Arc::new(Options::parse()), Vec::new());
+    let options = Arc::new(Options::parse());
+    let mut workers = Vec::new();
     let duration = Duration::try_from_secs_f64(options.seconds).context("invalid --seconds")?;
     for (number, address) in (0..options.clients).zip(options.endpoints.iter().cycle()) {
         let mut client = Client::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;

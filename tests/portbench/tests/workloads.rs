@@ -56,14 +56,17 @@ async fn each_etcd_workload_counts_what_it_measures_and_rejects_wrong_responses(
 #[ignore = "deep tier"]
 async fn one_client_keeps_ten_thousand_leases_while_its_node_pauses() {
     let cluster = Cluster::builder().nodes(1).etcd().start().await.unwrap();
-    let (node, program) = (&cluster.nodes()[0], env!("CARGO_BIN_EXE_drover-etcd-bench"));
+    let node = &cluster.nodes()[0];
+    let program = env!("CARGO_BIN_EXE_drover-etcd-bench");
     let count = |arguments| run(program, &node.etcd_address(), arguments);
     wait_until("the etcd port", TIMEOUT, async || count("fill --keys 1")).await.unwrap();
     let mut command = tokio::process::Command::new(program);
     command.args(["leases", "--keys=10000", "--value-bytes=1", "--seconds=25", "--endpoints", &node.etcd_address()]);
     let pause = async {
         let channel = Endpoint::from_shared(format!("http://{}", node.etcd_address())).unwrap().connect_lazy();
-        let (client, key, range_end) = (Client::new(channel), "\0".into(), "\0".into());
+        let client = Client::new(channel);
+        let key = "\0".into();
+        let range_end = "\0".into();
         let all = pb::RangeRequest { key, range_end, count_only: true, ..Default::default() };
         let granted = async || match client.call(all.clone()).await.unwrap().count {
             10_001 => Ok(()),

@@ -55,7 +55,8 @@ struct Traced {
 
 impl Traced {
     fn over(stream: TcpStream, trace: Trace) -> io::Result<Stream> {
-        let (local, peer) = (stream.local_addr()?, stream.peer_addr()?);
+        let local = stream.local_addr()?;
+        let peer = stream.peer_addr()?;
         Ok(Stream::new(Self { stream, trace, local, peer }))
     }
 }

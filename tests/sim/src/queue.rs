@@ -59,7 +59,8 @@ impl Queue {
 
     async fn produce(&self, node: &str, store: &Arc<Store>) {
         while now() < self.produce_until {
-            let (began, element) = (now(), self.elements.fetch_add(1, SeqCst));
+            let began = now();
+            let element = self.elements.fetch_add(1, SeqCst);
             let job = Job::from_fn(vec![], vec![HEAD], move |txn| Box::pin(push(txn, element)));
             let result = store.run_one(&store.attachment().background(), job).await;
             if !result.as_ref().is_err_and(|error| error.is_unknown()) {
@@ -86,7 +87,8 @@ impl Queue {
 
     /// Waits without a timeout, which would hide a missed write.
     async fn pop_or_wait(&self, store: &Arc<Store>) -> Result<Option<Popped>> {
-        let (session, pushed_before) = (store.attachment().background(), self.pushed.load(SeqCst));
+        let session = store.attachment().background();
+        let pushed_before = self.pushed.load(SeqCst);
         let first = store.run_one(&session, Job::new(vec![], vec![HEAD], pop)).await?;
         if first.output.is_some() {
             return Ok(first.output);

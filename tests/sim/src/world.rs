@@ -56,9 +56,11 @@ pub fn run(seed: u64, scenario: &Scenario, root: &std::path::Path, trace: &Trace
     let has_queue = matches!(scenario, Scenario::Random) && seed.is_multiple_of(2);
     let queue = has_queue.then(|| Queue::new(history.clone(), scenario.healed() + clients::RUN_AFTER_FAULTS));
     for machine in &machines {
-        let (machine, queue) = (Arc::clone(machine), queue.clone());
+        let machine = Arc::clone(machine);
+        let queue = queue.clone();
         sim.host(name(machine.node), move || {
-            let (machine, queue) = (Arc::clone(&machine), queue.clone());
+            let machine = Arc::clone(&machine);
+            let queue = queue.clone();
             async move { machine.run(queue).await.map_err(|error| format!("{error:#}").into()) }
         });
     }
@@ -235,7 +237,8 @@ impl World<'_> {
 
     /// Returns the replicas that applied entries since the last call, and the move steps among those entries.
     fn observe(&mut self) -> (Vec<Replica>, Vec<AppliedStep>) {
-        let (mut changed, mut taken) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut taken = Vec::new();
         for machine in &self.machines {
             let Some(directory) = machine.replicas() else { continue };
             for (id, running) in directory.replicas() {

@@ -15,7 +15,8 @@ fn run(seed: u64, without: Option<&str>) -> Output {
 
 /// Returns a run's result line, which includes its trace hash.
 fn line(output: &Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(out.ends_with('\n'), "{out}{err}");
     out.into_owned()
 }

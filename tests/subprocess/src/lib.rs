@@ -30,7 +30,8 @@ pub fn this_test() -> Command {
 /// Unless exactly one test ran and passed.
 pub fn assert_passes(command: &mut Command) {
     let output = command.output().expect("the test binary starts");
-    let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && stdout.contains("ok. 1 passed"), "{command:?}\n{stdout}\n{stderr}");
 }
 

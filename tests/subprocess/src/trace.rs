@@ -27,7 +27,8 @@ pub fn traced(dir: &Path, body: impl FnOnce(&Path), check: impl FnOnce(&[(FileCa
         return body(Path::new(&dir));
     }
     let dir = dir.canonicalize().expect("the directory exists");
-    let (test, output) = (this_test(), dir.join("trace"));
+    let test = this_test();
+    let output = dir.join("trace");
     let mut strace = Command::new("strace");
     strace.args(["-f", "-y", "-s0", "-e", "trace=pwrite64,fsync,fdatasync,/^unlink", "-o"]).arg(&output);
     assert_passes(strace.arg(test.get_program()).args(test.get_args()).env(DIR, &dir));

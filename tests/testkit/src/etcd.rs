@@ -29,7 +29,8 @@ impl ReferenceEtcd {
     /// # Errors
     /// As [`ReferenceEtcd::start`].
     pub async fn start_also_at(urls: &[&str], flags: &[&str]) -> Result<Self> {
-        let (client, peer) = (Port::take()?, Port::take()?);
+        let client = Port::take()?;
+        let peer = Port::take()?;
         let [client_url, peer_url] = [&client, &peer].map(|port| format!("http://{}", port.address()));
         let mut command = Command::new("etcd");
         command.args(["--data-dir", "data"]);

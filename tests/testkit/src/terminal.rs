@@ -86,7 +86,8 @@ impl Terminal {
         drop(command);
         let screen = Shared::default();
         let keyboard = File::from(master);
-        let (reader, shared) = (keyboard.try_clone()?, screen.clone());
+        let reader = keyboard.try_clone()?;
+        let shared = screen.clone();
         std::thread::spawn(move || read_all(reader, &shared));
         Ok(Self { child, keyboard, screen, read: 0 })
     }

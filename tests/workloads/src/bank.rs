@@ -102,7 +102,8 @@ impl Bank {
         let mut tasks = JoinSet::new();
         let step = writers.len();
         for (task, client) in writers.into_iter().enumerate() {
-            let (report, stop) = (Arc::clone(report), stop.clone());
+            let report = Arc::clone(report);
+            let stop = stop.clone();
             tasks.spawn(async move {
                 for n in (task..).step_by(step).take_while(|_| !stop.is_cancelled()) {
                     let [from, to] = [7, 5].map(|stride| self.account(n * stride % self.accounts));
@@ -117,7 +118,8 @@ impl Bank {
             });
         }
         for client in readers {
-            let (report, stop) = (Arc::clone(report), stop.clone());
+            let report = Arc::clone(report);
+            let stop = stop.clone();
             tasks.spawn(async move {
                 for reverse in [false, true].into_iter().cycle().take_while(|_| !stop.is_cancelled()) {
                     // Failed reads prove nothing, so ignore them.

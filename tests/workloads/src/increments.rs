@@ -146,7 +146,8 @@ impl Increments {
     /// If a read fails.
     pub async fn final_read(&self, client: &Client) -> Result<(BTreeMap<String, u64>, BTreeSet<String>), Error> {
         let rows = client.snapshot(None).scan(Interval::all(), false, 0).await?;
-        let (mut counters, mut markers) = (BTreeMap::new(), BTreeSet::new());
+        let mut counters = BTreeMap::new();
+        let mut markers = BTreeSet::new();
         for (key, value) in rows {
             let key = String::from_utf8_lossy(&key).into_owned();
             if COUNTERS.contains(&key.as_str()) {
@@ -226,7 +227,9 @@ impl Worker {
     /// Sends a commit up to three times through random nodes, with increasing attempt numbers. Later responses must
     /// agree with earlier ones.
     async fn send(&mut self, request: &pb::TxnCommitRequest) -> Outcome {
-        let (mut outcome, mut committed_at, mut unknown) = (Outcome::Unknown, None, false);
+        let mut outcome = Outcome::Unknown;
+        let mut committed_at = None;
+        let mut unknown = false;
         for attempt in 1..=3 {
             let request = pb::TxnCommitRequest { attempt, ..request.clone() };
             // Drop some responses on purpose, by timing out while the coordinator is still working.
@@ -247,7 +250,8 @@ impl Worker {
                     let commit_ts = response.into_inner().commit_ts;
                     assert_ne!(outcome, Outcome::Refused, "a definitely refused transaction committed at {commit_ts}");
                     assert!(committed_at.is_none_or(|at| at == commit_ts), "{committed_at:?} and {commit_ts}");
-                    (outcome, committed_at) = (Outcome::Acknowledged, Some(commit_ts));
+                    outcome = Outcome::Acknowledged;
+                    committed_at = Some(commit_ts);
                 }
                 Err(error) if error.is_unknown() => unknown = true,
                 Err(error) if outcome == Outcome::Acknowledged => {

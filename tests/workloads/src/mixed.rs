@@ -103,7 +103,9 @@ impl Mixed {
     /// If a client observes an anomaly.
     pub async fn run(&self, cluster: &Cluster, stop: &CancellationToken) -> Result<MixedResults, ClusterError> {
         let anywhere = |deadline| cluster.client_builder().deadline(deadline).connect();
-        let (mut gateways, mut short_deadline, auditor) = (Vec::new(), Vec::new(), anywhere(AUDIT_DEADLINE).await?);
+        let mut gateways = Vec::new();
+        let mut short_deadline = Vec::new();
+        let auditor = anywhere(AUDIT_DEADLINE).await?;
         for node in cluster.nodes() {
             let only = cluster.client_builder().endpoints([node.grpc_address()]).only_these_endpoints();
             gateways.push((node.id(), only.deadline(LONG_DEADLINE).connect().await?));

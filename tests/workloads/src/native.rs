@@ -81,7 +81,8 @@ impl WorkloadClient for Client {
 /// Returns `false`, and writes nothing, if the funds are insufficient.
 async fn move_funds(txn: Transaction, from: &str, to: &str, amount: u64) -> Result<bool, Error> {
     let balance = |value: Option<Bytes>| value.map_or(Ok(0), |value| parse_number(&value));
-    let (source, target) = (balance(txn.get(from.to_owned()).await?)?, balance(txn.get(to.to_owned()).await?)?);
+    let source = balance(txn.get(from.to_owned()).await?)?;
+    let target = balance(txn.get(to.to_owned()).await?)?;
     let Some(remaining) = source.checked_sub(amount) else { return Ok(false) };
     if from != to {
         txn.put(from.to_owned(), remaining.to_string());

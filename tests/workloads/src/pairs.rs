@@ -58,7 +58,8 @@ impl Pairs {
         let mut tasks = JoinSet::new();
         let step = lanes.len() as u64;
         for (lane, (writers, readers)) in (0u64..).zip(lanes) {
-            let (count, stop) = (Arc::clone(count), stop.clone());
+            let count = Arc::clone(count);
+            let stop = stop.clone();
             tasks.spawn(async move {
                 let mut report = PairReport::default();
                 let mut pair = lane;
@@ -160,13 +161,15 @@ async fn read_pair(client: &Client, pair: u64, kind: usize) -> Result<[bool; 2],
         }
         1 => {
             let txn = client.begin();
-            let (x, y) = (txn.get(x).await?.is_some(), txn.get(y).await?.is_some());
+            let x = txn.get(x).await?.is_some();
+            let y = txn.get(y).await?.is_some();
             txn.commit().await?;
             Ok([x, y])
         }
         2 => {
             let txn = client.begin();
-            let (y, x) = (txn.get(y).await?.is_some(), txn.get(x).await?.is_some());
+            let y = txn.get(y).await?.is_some();
+            let x = txn.get(x).await?.is_some();
             txn.commit().await?;
             Ok([x, y])
         }

@@ -139,7 +139,8 @@ async fn record(
     key: &str,
     action: Action,
 ) -> Result<Reply, Error> {
-    let (who, request) = (ClientInfo::new(process, "register"), json!({"key": key, "action": action}));
+    let who = ClientInfo::new(process, "register");
+    let request = json!({"key": key, "action": action});
     let mut completion = perform::record(recorder, who, &request, perform::register(client, "", &request)).await?;
     Ok(serde_json::from_value(completion.value["answer"].take()).expect("a completion has a reply"))
 }

@@ -137,10 +137,12 @@ impl Session {
     }
 
     async fn read(&self, reader: usize, kind: usize, written_at: Option<Timestamp>) -> Result<Vec<Option<u64>>, Error> {
-        let (client, [x, y]) = (&self.nodes[reader].1, self.pair());
+        let client = &self.nodes[reader].1;
+        let [x, y] = self.pair();
         let values = match kind {
             0 => {
-                let (x, y) = (client.get(x).await?, client.get(y).await?);
+                let x = client.get(x).await?;
+                let y = client.get(y).await?;
                 vec![x.map(|version| version.value), y.map(|version| version.value)]
             }
             1 => {

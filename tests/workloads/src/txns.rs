@@ -43,7 +43,10 @@ impl Transactions {
         let mut tasks = JoinSet::new();
         for (number, client) in (0u64..).zip(clients) {
             let mut rng = StdRng::seed_from_u64(self.seed.wrapping_mul(1000).wrapping_add(number));
-            let (workload, recorder, begun, stop) = (self.clone(), recorder.clone(), begun.clone(), stop.clone());
+            let workload = self.clone();
+            let recorder = recorder.clone();
+            let begun = begun.clone();
+            let stop = stop.clone();
             tasks.spawn(async move {
                 while !stop.is_cancelled() {
                     let number = begun.fetch_add(1, Ordering::SeqCst);

@@ -32,7 +32,9 @@ impl Wide {
     ) -> Vec<MultiKeyWrite> {
         let mut tasks = JoinSet::new();
         for (task, client) in clients.into_iter().enumerate() {
-            let (this, stop, acknowledged) = (self.clone(), stop.clone(), Arc::clone(acknowledged));
+            let this = self.clone();
+            let stop = stop.clone();
+            let acknowledged = Arc::clone(acknowledged);
             tasks.spawn(async move {
                 let mut written = Vec::new();
                 for n in (0..).take_while(|_| !stop.is_cancelled()) {

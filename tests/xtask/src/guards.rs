@@ -38,7 +38,8 @@ struct Binary {
 /// Checks the guards named in `args`, or all guards. Arguments after `--` select cargo packages and features.
 pub fn run(args: &[String]) -> Result<ExitCode> {
     let mut parts = args.splitn(2, |arg| arg == "--");
-    let (names, whole_workspace) = (parts.next().unwrap_or_default(), ["--workspace".to_owned()]);
+    let names = parts.next().unwrap_or_default();
+    let whole_workspace = ["--workspace".to_owned()];
     let guards = select_guards(names)?;
     let witnesses: BTreeSet<Witness> = guards.iter().flat_map(|guard| guard.witnesses()).copied().collect();
     let binaries = build(parts.next().unwrap_or(&whole_workspace))?;

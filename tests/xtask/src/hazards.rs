@@ -49,7 +49,8 @@ fn parse_functions(source: &str) -> impl Iterator<Item = (String, Option<u32>)> 
 
 /// Returns all functions in the sources, with their hazards.
 fn functions() -> BTreeSet<(String, Option<u32>)> {
-    let (mut dirs, mut found) = (vec![root().join("crates"), root().join("tests")], BTreeSet::new());
+    let mut dirs = vec![root().join("crates"), root().join("tests")];
+    let mut found = BTreeSet::new();
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir).unwrap() {
             let path = entry.unwrap().path();
@@ -66,7 +67,8 @@ fn functions() -> BTreeSet<(String, Option<u32>)> {
 
 #[test]
 fn every_hazard_has_a_row_and_a_witness_with_its_label() {
-    let (rows, functions) = (rows(), functions());
+    let rows = rows();
+    let functions = functions();
     assert_eq!(rows.iter().map(|(hazard, _)| *hazard).collect::<Vec<_>>(), (1..=HAZARDS).collect::<Vec<_>>());
     for (hazard, guards) in rows {
         let labelled =
@@ -77,7 +79,8 @@ fn every_hazard_has_a_row_and_a_witness_with_its_label() {
 
 #[test]
 fn every_guard_is_in_the_row_of_its_label() {
-    let (source, rows) = (read("crates/base/guards/src/guard.rs"), rows());
+    let source = read("crates/base/guards/src/guard.rs");
+    let rows = rows();
     for guard in Guard::ALL {
         let (above, _) = source.split_once(&format!("    {}:\n", guard.name())).unwrap();
         let comment = above.lines().rev().map_while(|line| line.trim_start().strip_prefix("///"));

@@ -77,7 +77,8 @@ fn rank(package: &str) -> usize {
 
 /// `package`, and all that it depends on through any chain of the workspace's crates.
 fn closure(dependencies: &Imports, package: &str) -> BTreeSet<String> {
-    let (mut found, mut next) = (BTreeSet::new(), vec![package.to_owned()]);
+    let mut found = BTreeSet::new();
+    let mut next = vec![package.to_owned()];
     while let Some(package) = next.pop() {
         if found.insert(package.clone()) {
             next.extend(dependencies.get(&package).into_iter().flatten().cloned());

@@ -10,7 +10,8 @@ fn profiles() -> Value {
 #[test]
 fn the_tests_compile_dependencies_as_the_quick_profile_does() {
     let profiles = profiles();
-    let (dev, quick) = (&profiles["dev"], &profiles["quick"]);
+    let dev = &profiles["dev"];
+    let quick = &profiles["quick"];
     for setting in ["opt-level", "lto", "panic", "build-override"] {
         assert_eq!(dev.get(setting), quick.get(setting), "{setting}");
     }

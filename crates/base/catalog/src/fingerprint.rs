@@ -318,7 +318,9 @@ mod tests {
     /// One command of each kind, plus variants that differ in one field, and every job event.
     fn kinds() -> Vec<Kind> {
         let register = RegisterNode { address: "a".into(), admin_address: "b".into(), ..node(2, V1) };
-        let (group, node, replica) = (GroupId(1), NodeId(2), ReplicaId(3));
+        let group = GroupId(1);
+        let node = NodeId(2);
+        let replica = ReplicaId(3);
         let mut kinds = vec![
             Kind::Bootstrap(Box::default()),
             Kind::Bootstrap(Box::new(Bootstrap { nodes: bootstrap().nodes, ..Bootstrap::default() })),

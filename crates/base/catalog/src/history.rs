@@ -102,7 +102,8 @@ impl ClusterHistory {
     /// backup, or a recovery may have lost the catalog that held it. Such an entry does not match if the list names a
     /// different founding of that cluster, or if `other` descends from this history.
     fn entries_for<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Ancestor> + use<'a> {
-        let (cluster, id) = (other.cluster, other.id);
+        let cluster = other.cluster;
+        let id = other.id;
         let of_cluster = move || self.ancestors.iter().filter(move |one| one.cluster == cluster);
         let is_other_founding = of_cluster().any(|one| one.id.is_some()) && of_cluster().all(|one| one.id != id);
         let is_descendant = other.ancestors.iter().any(|one| (one.cluster, one.id) == (self.cluster, self.id));

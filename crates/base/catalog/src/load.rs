@@ -54,7 +54,9 @@ impl Catalog {
     /// # Errors
     /// If the rows do not form a valid catalog.
     pub fn from_rows(rows: impl IntoIterator<Item = CatalogRow>) -> Result<Self, InvalidCatalog> {
-        let (mut meta, mut routes, mut others) = (None, Vec::new(), BTreeMap::new());
+        let mut meta = None;
+        let mut routes = Vec::new();
+        let mut others = BTreeMap::new();
         for row in rows {
             match row {
                 CatalogRow::Meta(row) => meta = Some(*row),
@@ -172,7 +174,8 @@ impl Contents {
         let versions: Vec<u64> = self.deltas.iter().map(|delta| delta.version.0).collect();
         check_log("route changes", &versions, CatalogVersion::FIRST.0, meta.version.0, meta.settings.delta_log)?;
         let audit: Vec<u64> = self.audit.iter().map(|event| event.seq).collect();
-        let (end, bound) = (meta.next_audit.saturating_sub(1), meta.settings.audit_log);
+        let end = meta.next_audit.saturating_sub(1);
+        let bound = meta.settings.audit_log;
         // Once clients' events fill half of the log, they displace each other and leave holes.
         let may_have_holes =
             self.at_least(legacy::REPORTED_EVENTS) && (bound / 2..=bound).contains(&(audit.len() as u32));
@@ -183,7 +186,8 @@ impl Contents {
         check_log("replies", &requests, 0, meta.next_request.saturating_sub(1), meta.settings.request_log)?;
         let ids: BTreeSet<_> = self.requests.iter().map(|record| record.id).collect();
         if ids.len() != self.requests.len() || self.request_ids.len() != ids.len() {
-            let (have, want) = (ids.len(), self.requests.len() as u64);
+            let have = ids.len();
+            let want = self.requests.len() as u64;
             let end = meta.next_request.saturating_sub(1);
             return Err(InvalidCatalog::Log { what: "replies to distinct requests", have, last: end, want, end });
         }

@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn a_count_confirms_a_term_until_its_node_votes_or_restarts() {
-        let (counter, acknowledgements) = (VoteCounter::new(7), Acknowledgements::default());
+        let counter = VoteCounter::new(7);
+        let acknowledgements = Acknowledgements::default();
         let earlier = counter.read();
         counter.count();
         acknowledgements.record(NodeId(2), 5, counter.read());

@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn an_anchor_tells_a_moved_directory_from_a_replaced_and_a_deleted_one() {
         let root = tempfile::tempdir().unwrap();
-        let (path, away) = (root.path().join("data"), root.path().join("away"));
+        let path = root.path().join("data");
+        let away = root.path().join("away");
         fs::create_dir(&path).unwrap();
         let anchor = Anchor::open(&path).unwrap();
         fs::rename(&path, &away).unwrap();

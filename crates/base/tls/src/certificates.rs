@@ -62,7 +62,8 @@ impl Current {
         trust.revocations = revocations;
         self.problems.extend(problem);
         if trust.authorities != old.authorities || trust.revocations != old.revocations {
-            let (revoked, unlisted) = (trust.revocations.count, trust.revocations.unlisted.len());
+            let revoked = trust.revocations.count;
+            let unlisted = trust.revocations.unlisted.len();
             tracing::info!(count = trust.authorities.len(), revoked, "reloaded the trusted CAs and their revocations");
             if unlisted > 0 {
                 tracing::warn!(unlisted, "the revocation lists lack earlier revocations, which stay in force");

@@ -139,9 +139,11 @@ impl Dialer {
 
     /// Applies the timeout itself, because tonic's would not be a [`ConnectError`], the proof that nothing was sent.
     fn connector(&self, endpoint: &Endpoint) -> BoxService<Uri, TokioIo<Stream>, ConnectError> {
-        let (dialer, timeout) = (self.clone(), endpoint.get_connect_timeout().unwrap_or(Duration::MAX));
+        let dialer = self.clone();
+        let timeout = endpoint.get_connect_timeout().unwrap_or(Duration::MAX);
         BoxService::new(tower::service_fn(move |uri: Uri| {
-            let (dialer, address) = (dialer.clone(), uri.authority().map(ToString::to_string).unwrap_or_default());
+            let dialer = dialer.clone();
+            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
             async move {
                 let opened = tokio::time::timeout(timeout, dialer.open(&address, Protocol::Grpc)).await;
                 let opened = opened.unwrap_or_else(|elapsed| Err(io::Error::from(elapsed).into()));

@@ -51,7 +51,8 @@ impl Files {
 
     pub(crate) fn read(&self, is_node: bool) -> Contents {
         let read = |(certificate, key): &(PathBuf, PathBuf)| Ok((Pem::read(certificate)?, Pem::read(key)?));
-        let (pair, public) = (self.pair.as_ref().map(read), self.public.as_ref().map(read));
+        let pair = self.pair.as_ref().map(read);
+        let public = self.public.as_ref().map(read);
         let own = self.pair.as_ref().filter(|_| is_node);
         let cluster_key = own.and_then(|(_, key)| ClusterKey::read(&key.with_file_name(ClusterKey::FILE)));
         let revocations = read_if_present(&self.revocations());

@@ -17,7 +17,9 @@ const SPREAD: Duration = Duration::from_millis(250);
 /// If there are no attempts.
 pub async fn race<T, E>(attempts: Vec<impl Future<Output = Result<T, E>>>, rank: fn(&E) -> bool) -> Result<T, E> {
     let delay = SPREAD / u32::try_from(attempts.len()).unwrap_or(u32::MAX);
-    let (mut waiting, mut running, mut errors) = (attempts.into_iter(), FuturesUnordered::new(), Vec::new());
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut errors = Vec::new();
     loop {
         running.extend(waiting.next());
         tokio::select! {

@@ -35,7 +35,8 @@ pub(crate) struct Trust {
 
 impl Trust {
     pub fn parse(pem: &Pem) -> Result<Self, FileError> {
-        let (authorities, mut roots) = (pem.certificates()?, RootCertStore::empty());
+        let authorities = pem.certificates()?;
+        let mut roots = RootCertStore::empty();
         for authority in &authorities {
             // webpki would let the owner of any listed certificate sign a node's.
             if !authority.is_ca {
@@ -43,8 +44,9 @@ impl Trust {
             }
             roots.add(authority.der.clone()).map_err(|error| pem.error(format!("has an unusable CA: {error}")))?;
         }
+        let roots = Arc::new(roots);
         #[allow(deprecated, reason = "ring lacks post-quantum key exchange, but needs no further build tools")]
-        let (roots, provider) = (Arc::new(roots), Arc::new(rustls::crypto::ring::default_provider()));
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let webpki = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
         let webpki = webpki.expect("there is a CA, and webpki gets no revocation list");
         Ok(Self { authorities, revocations: Revocations::default(), provider, roots, webpki })

@@ -103,7 +103,8 @@ impl Transaction {
         let inner = self.inner.lock();
         let mutation = |key: &Bytes| Mutation { key: key.clone(), update: inner.writes[key].clone() };
         let mutations = inner.order.iter().map(mutation).collect();
-        let (keys, intervals) = (inner.read_keys.iter().cloned().collect(), inner.read_intervals.clone());
+        let keys = inner.read_keys.iter().cloned().collect();
+        let intervals = inner.read_intervals.clone();
         (mutations, ReadSet { keys, intervals })
     }
 

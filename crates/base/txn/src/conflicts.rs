@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn a_transaction_reserves_after_three_conflicts_or_when_time_is_short() {
-        let (ms, mut conflicts) = (Duration::from_millis, Conflicts::default());
+        let ms = Duration::from_millis;
+        let mut conflicts = Conflicts::default();
         conflicts.record(ms(30), false);
         conflicts.record(ms(10), false);
         assert_eq!([40, 39].map(|remaining| conflicts.lease(ms(remaining))), [None, Some(ms(160))]);

@@ -32,7 +32,8 @@ impl Held {
         duration: Duration,
         timeout: Duration,
     ) -> Self {
-        let (backend, reservation) = (Arc::clone(backend), Reservation::new(id, keys, duration));
+        let backend = Arc::clone(backend);
+        let reservation = Reservation::new(id, keys, duration);
         let _ = backend.reserve(reservation.clone(), timeout).await;
         let renewals = (duration > reservation.lease()).then(|| {
             let (stop, stopped) = oneshot::channel();

@@ -35,14 +35,17 @@ where
     let began = Instant::now();
     let due = began + backend.timeout();
     let remaining = || due.saturating_duration_since(Instant::now());
-    let (mut conflicts, mut last_conflict, mut wanted) = (Conflicts::default(), None, None);
+    let mut conflicts = Conflicts::default();
+    let mut last_conflict = None;
+    let mut wanted = None;
     let conflict = loop {
         let transaction = Transaction::new(Arc::clone(&backend), None, Some(due));
         let mut held = match wanted.take() {
             Some((keys, lease)) => Some(Held::take(&backend, transaction.id, keys, lease, remaining()).await),
             None => None,
         };
-        let (started, reserved) = (Instant::now(), held.is_some());
+        let started = Instant::now();
+        let reserved = held.is_some();
         let working = work(transaction.clone());
         let worked = async {
             let done = working.await;

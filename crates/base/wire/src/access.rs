@@ -21,7 +21,8 @@ pub fn encode_grant(grant: &Grant) -> v1::Grant {
 }
 
 fn decode_grant(grant: &v1::Grant) -> Result<Grant, WireError> {
-    let (prefix, is_default) = (grant.prefix.clone(), matches!(&*grant.keyspace, "" | "default"));
+    let prefix = grant.prefix.clone();
+    let is_default = matches!(&*grant.keyspace, "" | "default");
     match grant.kind() {
         Kind::Read if is_default => Ok(Grant::Read(prefix)),
         Kind::Write if is_default => Ok(Grant::Write(prefix)),
@@ -77,7 +78,8 @@ mod tests {
             };
             decode_role_change(&v1::ChangeRoleRequest { edit, role: Some(role), ..Default::default() }).is_ok()
         };
-        let (add, read) = (AccessEdit::Add.into(), Kind::Read.into());
+        let add = AccessEdit::Add.into();
+        let read = Kind::Read.into();
         assert!(decodes(add, read));
         for (edit, kind) in
             [(0, read), (99, read), (AccessEdit::Delete.into(), read), (add, 99), (add, Kind::Backup.into())]

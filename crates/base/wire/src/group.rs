@@ -228,7 +228,8 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
         }
         GroupOp::ForgetJobs { below } => (None, Body::ForgetJobs(v1::GroupForgetJobs { below: below.0 })),
         GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms } => {
-            let (bytes_per_second, duration_ms) = (*bytes_per_second, *duration_ms);
+            let bytes_per_second = *bytes_per_second;
+            let duration_ms = *duration_ms;
             let slow = v1::GroupSlowWriters { job_id: job.0, epoch: epoch.0, bytes_per_second, duration_ms };
             (None, Body::SlowWriters(slow))
         }

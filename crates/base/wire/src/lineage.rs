@@ -24,7 +24,8 @@ pub fn encode_history(history: &ClusterHistory) -> v1::ClusterHistory {
 /// # Errors
 /// If an id is malformed, or this build does not know a kind of descent.
 pub fn decode_history(message: v1::ClusterHistory) -> Result<ClusterHistory, WireError> {
-    let (cluster, id) = (decode_id(message.cluster_id)?, message.id.map(decode_id).transpose()?);
+    let cluster = decode_id(message.cluster_id)?;
+    let id = message.id.map(decode_id).transpose()?;
     Ok(ClusterHistory { cluster, id, ancestors: try_map(message.ancestors, decode_ancestor)? })
 }
 
@@ -37,7 +38,8 @@ pub fn encode_ancestors(ancestors: &[Ancestor]) -> Vec<v1::Ancestor> {
             Descent::Recovery => v1::ancestor::Descent::Recovery,
             Descent::Upgrade => v1::ancestor::Descent::Upgrade,
         };
-        let (cluster_id, id) = (cluster.to_string(), id.map(|id| id.to_string()));
+        let cluster_id = cluster.to_string();
+        let id = id.map(|id| id.to_string());
         v1::Ancestor { cluster_id, id, descent: descent.into(), until: until.raw() }
     };
     ancestors.iter().map(encode).collect()
@@ -51,7 +53,8 @@ fn decode_ancestor(message: v1::Ancestor) -> Result<Ancestor, WireError> {
         v1::ancestor::Descent::Upgrade => Descent::Upgrade,
         v1::ancestor::Descent::Unspecified => return Err(WireError::Malformed("descent")),
     };
-    let (cluster, id) = (decode_id(message.cluster_id)?, message.id.map(decode_id).transpose()?);
+    let cluster = decode_id(message.cluster_id)?;
+    let id = message.id.map(decode_id).transpose()?;
     Ok(Ancestor { cluster, id, descent, until: Timestamp::from_raw(message.until) })
 }
 
@@ -94,7 +97,8 @@ pub(crate) fn encode_break(Break { version, oldest, ranges, held, readable_until
         keyspace_id: id.0,
         range: Some(encode_key_range(keys)),
     };
-    let (ranges, held) = (ranges.iter().map(keys).collect(), held.iter().map(|at| at.raw()).collect());
+    let ranges = ranges.iter().map(keys).collect();
+    let held = held.iter().map(|at| at.raw()).collect();
     let readable_until = readable_until.map(Timestamp::raw);
     pb::HistoryBreak { version: version.0, oldest: oldest.raw(), ranges, held, readable_until }
 }

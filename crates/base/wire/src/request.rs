@@ -535,7 +535,8 @@ mod tests {
         let write = || read().map(|read| v1::Options { idempotency_key: "i".into(), not_after: 1, ..read });
         let expect = Some(v1::Expectation { expect: Some(v1::expectation::Expect::CommitTs(1)) });
         let update = Some(v1::compare_and_set_request::Update::Delete(Default::default()));
-        let (range, txn_id) = (Some(v1::KeyRange::default()), vec![1; 16].into());
+        let range = Some(v1::KeyRange::default());
+        let txn_id = vec![1; 16].into();
         let calls = [
             Call::Get(v1::GetRequest { options: read(), ..Default::default() }),
             Call::BatchGet(v1::BatchGetRequest { options: read(), ..Default::default() }),

@@ -20,7 +20,8 @@ pub fn encode_reservation(reservation: &Reservation) -> v1::Reservation {
 /// If the id or a range is malformed, or there are too many ranges; definite.
 pub fn decode_reservation(reservation: v1::Reservation) -> Result<Reservation, Error> {
     let v1::Reservation { txn_id, ranges, lease_ms } = reservation;
-    let (count, limit) = (ranges.len(), Reservation::MAX_INTERVALS);
+    let count = ranges.len();
+    let limit = Reservation::MAX_INTERVALS;
     if count > limit {
         let message =
             format!("the reservation has {count} ranges, the limit is {limit}; nothing was reserved; join some ranges");

@@ -182,7 +182,8 @@ prop_compose! {
         (rows, bytes, limit) in any::<(u64, u64, u32)>(), (TxnRef { id, .. }, role) in (txn_ref(), role()),
         (start_ts, commit_ts, reads) in (any_ts(), any_ts(), reads()),
     ) -> ReadOp {
-        let (limits, request) = (ScanLimits { rows, bytes }, RefreshRequest { id, start_ts, commit_ts, reads });
+        let limits = ScanLimits { rows, bytes };
+        let request = RefreshRequest { id, start_ts, commit_ts, reads };
         match kind {
             0 => ReadOp::Get { key, read_ts: is_set.then_some(read_ts) },
             1 => ReadOp::BatchGet { keys, read_ts },

@@ -19,7 +19,8 @@ pub fn watch_event_cost(event: &v1::WatchEvent) -> u64 {
 
 /// Encodes an event.
 pub fn encode_watch_event(Event { position, version, previous }: Event) -> v1::WatchEvent {
-    let (version, previous) = (version.map(encode_version), previous.map(encode_version));
+    let version = version.map(encode_version);
+    let previous = previous.map(encode_version);
     v1::WatchEvent { key: position.key, commit_ts: position.ts.raw(), version, previous }
 }
 
@@ -73,7 +74,8 @@ pub(crate) fn decode_read(read: v1::GroupWatchRead) -> Result<WatchOp, WireError
 }
 
 pub(crate) fn decode_poll(poll: v1::GroupWatchPoll) -> ReadOp {
-    let (node, term) = (NodeId(poll.node_id), poll.term);
+    let node = NodeId(poll.node_id);
+    let term = poll.term;
     if poll.read_ahead { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
 }
 

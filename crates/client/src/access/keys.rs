@@ -34,7 +34,8 @@ impl Client {
     /// # Errors
     /// `FAILED_PRECONDITION` if there is no such user, or the node has no cluster key. Unknown if a response was lost.
     pub async fn create_access_key(&self, user: &str, ttl: Option<Duration>) -> Result<NewAccessKey, Error> {
-        let (ttl_ms, never_expires) = (ttl.map_or(0, millis), ttl.is_none());
+        let ttl_ms = ttl.map_or(0, millis);
+        let never_expires = ttl.is_none();
         let call = self.call_any_node(|node, timeout_ms| async move {
             let request = v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms };
             node.auth().create_access_key(request).await

@@ -142,7 +142,8 @@ impl Client {
     }
 
     async fn issue_token(&self, user: &str, ttl: Option<Duration>) -> Result<NewToken, Error> {
-        let (ttl_ms, never_expires) = (ttl.map_or(0, millis), ttl.is_none());
+        let ttl_ms = ttl.map_or(0, millis);
+        let never_expires = ttl.is_none();
         let call = self.call_any_node(|node, timeout_ms| async move {
             let request = v1::CreateTokenRequest { user: user.to_owned(), ttl_ms, never_expires, timeout_ms };
             node.auth().create_token(request).await
@@ -158,7 +159,9 @@ impl Client {
     /// `FAILED_PRECONDITION` if the token is unknown or has expired. Unknown if a response
     /// was lost.
     pub async fn extend_token(&self, id: &str, ttl: Option<Duration>) -> Result<bool, Error> {
-        let (ttl_ms, never_expires, request_id) = (ttl.map_or(0, millis), ttl.is_none(), request_id());
+        let ttl_ms = ttl.map_or(0, millis);
+        let never_expires = ttl.is_none();
+        let request_id = request_id();
         let call = self.call_any_node(|node, timeout_ms| {
             let request_id = request_id.clone();
             let request = v1::ExtendTokenRequest { id: id.to_owned(), ttl_ms, never_expires, request_id, timeout_ms };

@@ -83,7 +83,9 @@ impl Client {
         mut before_write: impl FnMut(&WriteId),
     ) -> Result<AtomicAnswer, Error> {
         let this = &self.pinned();
-        let (key, due, mut runs) = (key.into(), this.due(), 0);
+        let key = key.into();
+        let due = this.due();
+        let mut runs = 0;
         this.check(|limits| op.check(&key, limits))?;
         let remaining = || due.saturating_duration_since(Instant::now());
         let rest = || this.with_deadline(remaining());

@@ -152,7 +152,8 @@ impl Client {
     /// `INVALID_ARGUMENT`. Unknown if a response was lost.
     pub async fn drop_feed(&self, name: &str, owner: Option<&str>, actor: &str) -> Result<bool, Error> {
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
-            let (name, owner) = (name.to_owned(), owner.map(str::to_owned));
+            let name = name.to_owned();
+            let owner = owner.map(str::to_owned);
             node.feeds().drop(v1::DropFeedRequest { name, owner, request_id, actor, timeout_ms }).await
         });
         Ok(call.await?.dropped)
@@ -214,7 +215,8 @@ impl Feed {
             self.token = None;
         }
         self.tracker.forget_committed();
-        let (mut batch, mut bytes) = (FeedBatch::default(), 0);
+        let mut batch = FeedBatch::default();
+        let mut bytes = 0;
         let mut next = Some(self.stream.next().await?);
         while let Some(v1::FeedBatch { events, token, resolved_ts, initial, .. }) = next {
             // Prefer the token of a response with events. The node refuses to commit only such a token twice.

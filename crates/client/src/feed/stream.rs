@@ -107,13 +107,16 @@ impl Stream {
     }
 
     fn open(&mut self) -> Result<(), Error> {
-        let (inner, failed) = (&self.client.inner, self.node.as_ref());
+        let inner = &self.client.inner;
+        let failed = self.node.as_ref();
         let node = inner.pick(&self.client.route_key(&Bytes::new()), failed.map(|(node, _)| node))?;
         // Another node may be behind the only address.
         let redial = failed.and_then(|(node, epoch)| node.start_redial(*epoch));
         let redial = redial.filter(|_| inner.topology.load().nodes().len() == 1);
         let pause = if self.failures > 0 { RECONNECT.backoff(self.failures, rand::random()) } else { Duration::ZERO };
-        let (request, called, blamed) = (self.request.clone(), Arc::clone(&node), Arc::clone(&node));
+        let request = self.request.clone();
+        let called = Arc::clone(&node);
+        let blamed = Arc::clone(&node);
         let call = async move {
             sleep(pause).await;
             if let Some(redial) = redial {
@@ -124,7 +127,8 @@ impl Stream {
         };
         let responses = stream::once(call).try_flatten().map_err(move |status| node_error(&blamed, &status));
         let epoch = node.epoch();
-        (self.node, self.responses) = (Some((node, epoch)), Some(Mutex::new(responses.boxed())));
+        self.node = Some((node, epoch));
+        self.responses = Some(Mutex::new(responses.boxed()));
         self.due = Instant::now() + pause + STALL_TIMEOUT * (1 << self.stalls);
         Ok(())
     }
@@ -137,13 +141,16 @@ impl Stream {
         if response.resolved_ts > self.resolved_ts || response.initial || !response.events.is_empty() {
             self.is_rewound = false;
             self.due = Instant::now() + STALL_TIMEOUT * (1 << self.stalls);
-            (self.failures, self.stalls, self.interruption) = (0, 0, None);
+            self.failures = 0;
+            self.stalls = 0;
+            self.interruption = None;
         }
         self.fragments.append(&mut response.events);
         if response.fragment {
             return None;
         }
-        (self.request.resume, self.resolved_ts) = (response.token.clone(), response.resolved_ts);
+        self.request.resume = response.token.clone();
+        self.resolved_ts = response.resolved_ts;
         self.first_token.get_or_insert_with(|| response.token.clone());
         // A commit with writes would refuse a token at the acknowledged position, which would cause the next rewind.
         (!self.is_rewound).then(|| FeedBatch { events: mem::take(&mut self.fragments), ..response })
@@ -151,7 +158,8 @@ impl Stream {
 
     /// Abandons the call. Returns the error if no node would accept another.
     fn retry(&mut self, error: Error) -> Result<(), Error> {
-        (self.responses, self.fragments) = (None, Vec::new());
+        self.responses = None;
+        self.fragments = Vec::new();
         let inner = &self.client.inner;
         if self.node.as_ref().is_some_and(|(_, epoch)| inner.caller.has_newer_token(&error, *epoch)) {
             return Ok(());

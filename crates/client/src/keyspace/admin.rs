@@ -70,7 +70,8 @@ impl Client {
             let message = "the prefix is empty; nothing was changed; omit it to create an empty keyspace";
             return Err(Error::definite(Reason::InvalidArgument, message));
         }
-        let (prefix, adopt) = (options.prefix.unwrap_or_default(), options.adopt);
+        let prefix = options.prefix.unwrap_or_default();
+        let adopt = options.adopt;
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| {
             let request = v1::CreateKeyspaceRequest {
                 name: name.to_owned(),

@@ -50,11 +50,13 @@ impl Locations {
     /// lagging node may not list the keyspace yet.
     pub(crate) fn cut(&self, resolved: &Keyspace, routes: Vec<Route>) -> Vec<Route> {
         let prefix = stored_prefix(self.get(resolved.id).unwrap_or(resolved));
-        let (stored, mapping) = (Interval::prefix(prefix.clone()), KeyMapping::new("", prefix.clone()));
+        let stored = Interval::prefix(prefix.clone());
+        let mapping = KeyMapping::new("", prefix.clone());
         let cut = |route: Route| {
             let keys = Interval::new(route.start.clone(), route.end.clone().map_or(End::Unbounded, End::Key)).ok()?;
             let part = keys.intersection(&stored)?;
-            let (start, end) = (mapping.user_key(part.start())?, mapping.user_end(part.end()).as_key().cloned());
+            let start = mapping.user_key(part.start())?;
+            let end = mapping.user_end(part.end()).as_key().cloned();
             Some(Route { start, end, ..route })
         };
         routes.into_iter().filter_map(cut).collect()

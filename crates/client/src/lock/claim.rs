@@ -29,7 +29,8 @@ fn put(record: &Record, ttl: Duration) -> Update {
 impl Claim {
     /// Creates the key, or returns `None` if it exists.
     pub(super) async fn create(client: Client, name: Bytes, options: &LockOptions) -> Result<Option<Self>, Error> {
-        let (record, ttl) = (Record { owner: rand::random(), token: 0, value: options.value.clone() }, options.ttl);
+        let record = Record { owner: rand::random(), token: 0, value: options.value.clone() };
+        let ttl = options.ttl;
         let idempotency = client.new_idempotency();
         let kind =
             WriteKind::CompareAndSet { key: name.clone(), expect: Expectation::Absent, update: put(&record, ttl) };

@@ -89,7 +89,8 @@ mod tests {
 
     #[test]
     fn a_lost_lease_stays_lost() {
-        let (mut late, mut replaced) = (Lease::new(S(15), S(0)), Lease::new(S(15), S(0)));
+        let mut late = Lease::new(S(15), S(0));
+        let mut replaced = Lease::new(S(15), S(0));
         late.record(S(5), Ok(true), S(10));
         replaced.record(S(5), Ok(false), S(6));
         replaced.record(S(6), Ok(true), S(7));

@@ -97,7 +97,9 @@ impl Backend for Client {
 impl Client {
     /// Fetches a timestamp that a write needs first. Retries as the write would, instead of asking each node once.
     pub(crate) async fn wait_for_timestamp(&self) -> Result<Timestamp, Error> {
-        let (due, mut history, mut majority) = (self.due(), History::default(), MajorityReport::default());
+        let due = self.due();
+        let mut history = History::default();
+        let mut majority = MajorityReport::default();
         let remaining = || due.saturating_duration_since(Instant::now());
         loop {
             let error = match self.with_deadline(remaining()).now().await {

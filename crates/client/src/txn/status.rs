@@ -103,7 +103,8 @@ impl Client {
         this.inner.check_id(&id.0)?;
         let primary = primary.into();
         let call = this.call_any_node(|node, timeout_ms| {
-            let (txn_id, primary) = (encode_txn_id(id), primary.clone());
+            let txn_id = encode_txn_id(id);
+            let primary = primary.clone();
             let request = TxnAbortRequest {
                 txn_id,
                 primary,
@@ -163,7 +164,8 @@ impl Client {
             let request = ListPreparedRequest { limit_locks: 0, cursor: cursor.clone(), timeout_ms };
             async move { node.txn().list_prepared(request).await }
         });
-        let (mut page, mut keyspaces) = (call.await?, BTreeMap::new());
+        let mut page = call.await?;
+        let mut keyspaces = BTreeMap::new();
         page.transactions.retain(|txn| this.keyspace.is_none() || txn.keyspace_id == this.keyspace_id());
         let decode = |txn: v1::PreparedTxn| {
             let id = decode_txn_id(&txn.txn_id).map_err(|_| malformed(Class::Read, "a transaction without an id"))?;

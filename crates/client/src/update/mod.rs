@@ -57,7 +57,9 @@ impl Client {
         mut before_write: impl FnMut(&WriteId),
     ) -> Result<Updated, E> {
         let this = &self.pinned();
-        let (key, due, mut runs) = (key.into(), this.due(), 0);
+        let key = key.into();
+        let due = this.due();
+        let mut runs = 0;
         let remaining = || due.saturating_duration_since(Instant::now());
         loop {
             let mut read = this.with_deadline(remaining()).batch_get(vec![key.clone()], None).await?;

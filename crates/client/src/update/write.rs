@@ -50,8 +50,8 @@ impl ConditionalWrite {
             (Edit::PutTtl(value, ttl), _) => Update::Put { value, ttl_ms: ttl.map(|ttl| millis(ttl).max(1)) },
         };
         let expect = current.map_or(Expectation::Absent, |version| Expectation::Version(version.commit_ts));
-        let (kind, idempotency) =
-            (WriteKind::CompareAndSet { key: key.clone(), expect, update }, client.new_idempotency());
+        let kind = WriteKind::CompareAndSet { key: key.clone(), expect, update };
+        let idempotency = client.new_idempotency();
         Some(Self::CompareAndSet(client, Box::new(kind), idempotency))
     }
 

@@ -77,8 +77,11 @@ mod tests {
         fn a_value_expires_exactly_if_no_write_precedes_its_expiry(
             writes in prop::collection::vec((0..3u8, 1..3u64, prop::option::of(0..6u64), any::<bool>()), 0..30),
         ) {
-            let (mut expiries, mut now) = (Expiries::new(true), 0);
-            let (mut written, mut pending, mut reported) = (Vec::new(), Vec::new(), Vec::new());
+            let mut expiries = Expiries::new(true);
+            let mut now = 0;
+            let mut written = Vec::new();
+            let mut pending = Vec::new();
+            let mut reported = Vec::new();
             let mut deliver = |events, resolved_ts| {
                 let mut batch = WatchBatch { events, resolved_ts: Timestamp::from_raw(resolved_ts), position: None };
                 expiries.add_to(&mut batch);

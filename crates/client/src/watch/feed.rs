@@ -48,7 +48,8 @@ pub(super) struct Feed {
 
 impl Feed {
     pub(super) fn new(client: Client, query: WatchQuery) -> Self {
-        let (cursor, due) = (Cursor::new(query.after), Instant::now());
+        let cursor = Cursor::new(query.after);
+        let due = Instant::now();
         Self {
             client,
             query,
@@ -125,7 +126,9 @@ impl Feed {
     fn accept(&mut self, Delivery { events, resolved_ts, is_first }: Delivery) -> Result<WatchBatch, Error> {
         let advanced = resolved_ts > self.cursor.resolved_ts();
         if advanced {
-            (self.failures, self.stalls, self.interruption) = (0, 0, None);
+            self.failures = 0;
+            self.stalls = 0;
+            self.interruption = None;
         }
         // A node that is cut off from a group still sends notices, so a repeated one does not count.
         if advanced || is_first || !events.is_empty() {

@@ -103,9 +103,11 @@ impl Multiplexer {
             Some(ended) => Instant::now().max(ended.opened + REOPEN_INTERVAL),
             None => Instant::now(),
         };
-        let ((requests, outbound), state) = (unbounded(), Arc::<Mutex<State>>::default());
+        let (requests, outbound) = unbounded();
+        let state = Arc::<Mutex<State>>::default();
         let this = Self { requests, state: state.clone(), opened };
-        let (link, address) = (link.clone(), address.to_owned());
+        let link = link.clone();
+        let address = address.to_owned();
         tokio::spawn(async move {
             tokio::time::sleep_until(opened).await;
             let status = receive(link, outbound, &state).await.err();

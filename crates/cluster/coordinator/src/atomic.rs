@@ -31,9 +31,11 @@ impl Coordinator {
         self.check_ttl_ms(op.ttl_ms)?;
         op.max_value_bytes = self.limits().value_bytes as u64;
         op.reserved_bytes = if op.copies_value() { FIRST_RESERVED_BYTES } else { 0 };
-        let (scope, mut attempts) = (Scope::Keyspace(keyspace), Attempts::default());
+        let scope = Scope::Keyspace(keyspace);
+        let mut attempts = Attempts::default();
         loop {
-            let (kind, idempotency) = (WriteKind::Atomic { key: key.clone(), op: op.clone() }, idempotency.clone());
+            let kind = WriteKind::Atomic { key: key.clone(), op: op.clone() };
+            let idempotency = idempotency.clone();
             let outcome = self.resume_write(Some(sender), scope, kind, idempotency, &mut attempts, deadline).await?;
             let bytes = match &outcome {
                 Outcome::Atomic { evaluation: Evaluation::NeedsBytes(bytes), .. } => *bytes,

@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn the_timeout_follows_the_latency_up_and_down() {
-        let (timeout, now) = (AttemptTimeout::default(), Instant::now());
+        let timeout = AttemptTimeout::default();
+        let now = Instant::now();
         for (latency_ms, expect_s) in [(2, 1), (1_010, 3), (9_000, 5), (2, 1)] {
             (0..100).for_each(|_| timeout.record(Duration::from_millis(latency_ms)));
             let until = timeout.deadline(Repeat::Read, 0, now, now + Duration::from_secs(10));

@@ -279,7 +279,8 @@ impl Coordinator {
                     let key_to_settle = IdempotencyKey { key: idempotency_key, not_after: Some(not_after) };
                     let idempotency = self.idempotency(Some(key_to_settle))?;
                     self.check_position(keyspace, &key)?;
-                    let (scope, settle) = (Scope::Keyspace(keyspace), WriteKind::Settle { key });
+                    let scope = Scope::Keyspace(keyspace);
+                    let settle = WriteKind::Settle { key };
                     if let Some(idempotency) = idempotency.as_ref().filter(|_| !sent_here) {
                         Box::pin(self.check_foreign_settle(keyspace, &settle, idempotency, deadline)).await?;
                     }

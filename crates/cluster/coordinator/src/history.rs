@@ -23,7 +23,8 @@ impl Coordinator {
     /// # Errors
     /// If the catalog cannot be read; definite.
     pub async fn read_holds(&self, limit: u32, deadline: Instant) -> Result<(Timestamp, Vec<Arc<Hold>>), Error> {
-        let (mut floor, mut holds) = (Timestamp::ZERO, Vec::new());
+        let mut floor = Timestamp::ZERO;
+        let mut holds = Vec::new();
         for row in self.catalog_rows(CatalogPart::Holds, limit.saturating_add(1), deadline).await? {
             match row {
                 CatalogRow::GcFloor(at) => floor = at,
@@ -61,7 +62,9 @@ impl Coordinator {
         let rows = within(query.limits.rows, self.options().scan_rows);
         let bytes = within(query.limits.bytes, self.page_row_bytes().max(1));
         let query = query.page(rows, bytes);
-        let (mut attempts, mut backoff, mut is_confirmed) = (Attempts::default(), Backoff::default(), false);
+        let mut attempts = Attempts::default();
+        let mut backoff = Backoff::default();
+        let mut is_confirmed = false;
         loop {
             let routes =
                 self.routes_for_range(Scope::Keyspace(keyspace), &query.interval, &mut is_confirmed, deadline).await?;

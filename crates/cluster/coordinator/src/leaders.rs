@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn a_response_clears_the_suspicion_and_a_refusal_clears_the_cached_leader() {
-        let (leaders, now) = (Leaders::default(), Instant::now());
+        let leaders = Leaders::default();
+        let now = Instant::now();
         leaders.set_leader(GROUP, A);
         leaders.suspect(GROUP, A, Suspicion::Unreachable, now);
         assert_eq!((leaders.last_leader(GROUP), leaders.is_unreachable(GROUP, A, now)), (Some(A), true));

@@ -25,7 +25,8 @@ impl Dispatcher {
             Some(replica) => replica.raft().voter_ids().map(NodeId).collect(),
             None => self.directory().members(group).to_vec(),
         };
-        let (me, all) = (self.peers().options().node_id, voters.len());
+        let me = self.peers().options().node_id;
+        let all = voters.len();
         let reached = voters.into_iter().filter(|node| *node == me || self.peers().is_connected(*node)).count();
         (all > 0 && 2 * reached <= all).then(|| LostMajority::new(me, reached as u64, all as u64, group))
     }

@@ -58,7 +58,8 @@ impl Coordinator {
         mut read: PointRead,
         deadline: Instant,
     ) -> Result<ReadReply, Error> {
-        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        let mut attempts = Attempts::default();
+        let mut backoff = Backoff::default();
         loop {
             let routes = self.routes().current();
             let is_latest = read == PointRead::Get(None);
@@ -94,7 +95,8 @@ impl Coordinator {
         hold: Hold<'_>,
     ) -> Result<Vec<Option<Versioned>>, Error> {
         self.limits().check_read_keys(&keys)?;
-        let (mut versions, mut bytes) = (vec![None; keys.len()], 0);
+        let mut versions = vec![None; keys.len()];
+        let mut bytes = 0;
         let mut backoff = Backoff::default();
         let mut attempts: BTreeMap<GroupId, Attempts> = BTreeMap::new();
         let mut open: Vec<Open> = (0..keys.len()).map(|index| Open { index, missed_primary: false }).collect();
@@ -120,7 +122,8 @@ impl Coordinator {
                     (group, is_primary, indexes, tried, answer)
                 }
             });
-            let (mut misrouted, mut blocked) = (None, None);
+            let mut misrouted = None;
+            let mut blocked = None;
             let mut calls: FuturesUnordered<_> = calls.collect();
             while let Some((group, is_primary, indexes, tried, answer)) = calls.next().await {
                 match answer {
@@ -182,7 +185,9 @@ fn partition(
     read_ts: Timestamp,
     limits: &Limits,
 ) -> Result<Parts, Error> {
-    let (layout, mut size, mut parts) = (Layout::new(routes, keyspace)?, StoredSize::new(limits), Parts::new());
+    let layout = Layout::new(routes, keyspace)?;
+    let mut size = StoredSize::new(limits);
+    let mut parts = Parts::new();
     for open in open {
         let (route_key, is_primary) = match route_keys(&layout, &keys[open.index], PointRead::Get(Some(read_ts)))? {
             (_, Some(fallback)) if open.missed_primary => (fallback, false),

@@ -16,7 +16,8 @@ impl Coordinator {
     /// # Errors
     /// If the catalog cannot be read; definite.
     pub async fn read_keyspaces(&self, deadline: Instant) -> Result<(Registry, Vec<Arc<KeyspaceRecord>>), Error> {
-        let (mut registry, mut records) = (Registry::default(), Vec::new());
+        let mut registry = Registry::default();
+        let mut records = Vec::new();
         for row in self.catalog_rows(CatalogPart::Keyspaces, u32::MAX, deadline).await? {
             match row {
                 CatalogRow::Registry(row) => registry = Arc::unwrap_or_clone(row),

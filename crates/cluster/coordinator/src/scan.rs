@@ -49,7 +49,8 @@ impl Coordinator {
             Some(cursor) if !guards::on(Guard::CursorChecked) => cursor.read_ts,
             _ => self.snapshot(requested_ts, deadline).await?,
         };
-        let (start, mut backoff) = (cursor.map(|cursor| cursor.next), Backoff::default());
+        let start = cursor.map(|cursor| cursor.next);
+        let mut backoff = Backoff::default();
         let mut page = loop {
             match self.collect(Scope::Keyspace(keyspace), &scan, start.clone(), read_ts, deadline, hold).await {
                 // A change of keyspaces has overtaken a snapshot that the client has not seen.
@@ -71,8 +72,12 @@ impl Coordinator {
     /// # Errors
     /// All errors are definite.
     pub async fn row_count(&self, interval: Interval, deadline: Instant) -> Result<Option<u64>, Error> {
-        let (limits, options) = (ScanLimits::default(), ReadOptions::default());
-        let (reverse, keys_only, count_only, cursor) = (false, true, true, None);
+        let limits = ScanLimits::default();
+        let options = ReadOptions::default();
+        let reverse = false;
+        let keys_only = true;
+        let count_only = true;
+        let cursor = None;
         let scan =
             ScanPageRequest { prefixes_only: false, interval, reverse, keys_only, count_only, limits, cursor, options };
         let read_ts = self.next_timestamp(deadline).await?;
@@ -101,7 +106,9 @@ impl Coordinator {
             rows: within(limits.rows, if scan.count_only { u64::MAX } else { self.options().scan_rows }),
             bytes: within(limits.bytes, self.options().scan_bytes),
         };
-        let (mut attempts, mut backoff, mut is_confirmed) = (Attempts::default(), Backoff::default(), false);
+        let mut attempts = Attempts::default();
+        let mut backoff = Backoff::default();
+        let mut is_confirmed = false;
         let mut rest = remaining(&scan.interval, start, scan.reverse)?;
         // A timeout would discard the rows read so far, so end the page once half of the time is used.
         let begun = Instant::now();

@@ -153,7 +153,8 @@ mod tests {
         let fenced = |is_stop| Keyspaces::default().with_standby(Some(Fence { is_stop, ..Fence::default() }));
         let one = Break::of_all_keys(CatalogVersion(1), Timestamp::from_raw(9));
         let promoted = Keyspaces::default().with_breaks(vec![one]);
-        let (old, repeat) = (Some(Reason::SnapshotTooOld), Some(Reason::RouteFenced));
+        let old = Some(Reason::SnapshotTooOld);
+        let repeat = Some(Reason::RouteFenced);
         for (was_fenced, now, failure, expected) in [
             (false, fenced(false), None, repeat),
             (true, fenced(false), None, None),

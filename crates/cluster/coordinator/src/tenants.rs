@@ -91,11 +91,13 @@ mod tests {
 
     #[test]
     fn only_a_keyspace_with_a_backlog_overflows() {
-        let (tenants, marker) = (Tenants::default(), Marker::new([7; 16]));
+        let tenants = Tenants::default();
+        let marker = Marker::new([7; 16]);
         let keyspaces = Keyspaces::new(CatalogVersion(1), Some(marker.as_bytes().to_vec().into()), true, []);
         let routes = RouteMap::clone(&crate::RouteCache::unknown().current()).with_keyspaces(keyspaces.into());
         let put = |id| {
-            let (key, value) = (marker.prefix_of(KeyspaceId(id)), vec![0; BACKLOG_BYTES / 2].into());
+            let key = marker.prefix_of(KeyspaceId(id));
+            let value = vec![0; BACKLOG_BYTES / 2].into();
             let kind = WriteKind::Put { key, value, ttl_ms: None };
             let op = GroupOp::Write(WriteOp { kind, observed_version: None, idempotency: None });
             tenants.forward(&op, &routes).unwrap()

@@ -99,8 +99,10 @@ impl Coordinator {
         // overwrite another client's later write.
         let is_recognised = idempotency.is_some() || matches!(kind, WriteKind::Txn(_));
         let repeat = if is_recognised { Repeat::Recognised } else { Repeat::Never };
-        let (mut backoff, mut park_state) = (Backoff::default(), ParkState::default());
-        let (parks, mut wake_reason) = (new_write_bytes(&kind), WakeReason::RoutesChanged);
+        let mut backoff = Backoff::default();
+        let mut park_state = ParkState::default();
+        let parks = new_write_bytes(&kind);
+        let mut wake_reason = WakeReason::RoutesChanged;
         loop {
             // Translate the key, choose the group and take the version from one map. A newer version on a key from an
             // older map would pass the group's check for stale routes.
@@ -121,7 +123,8 @@ impl Coordinator {
                 }
             };
             let key = target.mapping.route_key(&target.key);
-            let (route, interest) = (routes.route_of(&key), || Interest::new([&key[..]], &routes));
+            let route = routes.route_of(&key);
+            let interest = || Interest::new([&key[..]], &routes);
             // If the map shows a fence, park without asking the source. After a wakeup that no route change caused,
             // send the write anyway: the source may have lifted a fence that the map still shows.
             if let Some(bytes) = parks.filter(|_| is_fenced(route) && wake_reason == WakeReason::RoutesChanged) {
@@ -276,7 +279,9 @@ mod tests {
     #[test]
     fn steps_that_end_a_transaction_are_never_parked() {
         let txn = TxnRef { id: TxnId([1; 16]), attempt: drover_types::Attempt::default() };
-        let (start_ts, primary, cause) = (Timestamp::from_raw(1), Bytes::from("k"), RollbackCause::Asked);
+        let start_ts = Timestamp::from_raw(1);
+        let primary = Bytes::from("k");
+        let cause = RollbackCause::Asked;
         let rollback = TxnRollback { txn, start_ts, primary: primary.clone(), cause, role: KeyRole::Primary };
         let prepare = TxnPrepare {
             txn,

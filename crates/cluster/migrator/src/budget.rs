@@ -45,8 +45,10 @@ mod tests {
             ("adjusted", PLANNER_ACTOR, None, 500, None, false),
             ("adjusted back", PLANNER_ACTOR, None, 1_000, Some(3_000), false),
         ] {
-            let (mut job, mut policy) = (job(1, JobPhase::Backfill), Policy::default());
-            (job.actor, job.options.max_pause_ms) = (actor.to_owned(), budget_ms);
+            let mut job = job(1, JobPhase::Backfill);
+            let mut policy = Policy::default();
+            job.actor = actor.to_owned();
+            job.options.max_pause_ms = budget_ms;
             policy.values.extend(set_ms.map(|ms| (PolicySetting::MaxPause, ms)));
             assert_eq!(is_automatic(&job, &policy, raised_ms.as_slice()), expected, "{name}");
         }

@@ -96,7 +96,9 @@ mod tests {
     #[test]
     fn a_copy_catches_up_with_throttled_writers() {
         // The copy rate in bytes per second, and the backlog in bytes.
-        let (copy, mut backlog, mut limit) = (1 << 20, 1u64 << 20, None);
+        let copy = 1 << 20;
+        let mut backlog = 1u64 << 20;
+        let mut limit = None;
         for _ in 0..20 {
             let took = Duration::from_secs_f64(backlog as f64 / copy as f64);
             let written_bytes = (limit.unwrap_or(4 << 20) as f64 * took.as_secs_f64()) as u64;

@@ -165,7 +165,8 @@ impl Round<'_> {
                     return Ok(self.end.result(node, to));
                 }
             }
-            let (capacity, streams) = (request.budget.bytes, batch.len());
+            let capacity = request.budget.bytes;
+            let streams = batch.len();
             let bytes = batch.iter().flat_map(|exported| exported.chunk.rows.rows()).map(RawRow::bytes).sum::<usize>();
             let got = began.elapsed();
             let paced_start = async {
@@ -225,7 +226,8 @@ impl Round<'_> {
 
     /// Asks for the round's rows, in chunks of up to `bytes`.
     pub(crate) fn export_request(&self, bytes: usize) -> ExportRequest {
-        let (group, job) = (self.job.source, self.job.id);
+        let group = self.job.source;
+        let job = self.job.id;
         let budget = ExportBudget { bytes, scanned_bytes: self.options.scanned_bytes };
         ExportRequest { group, job, armed_at: self.armed_at, rows: self.rows.clone(), budget }
     }

@@ -64,7 +64,8 @@ const DELAYED_FACTOR: u32 = 2;
 /// This is the only check that detects a compacting follower or other disk contention.
 pub(crate) fn is_stable(last_two: Duration, quickest: Option<Duration>, max: Duration) -> bool {
     let each = last_two / 2;
-    let (all, is_usual) = (each * ALL_COMMITS, quickest.is_none_or(|quickest| each <= quickest * DELAYED_FACTOR));
+    let all = each * ALL_COMMITS;
+    let is_usual = quickest.is_none_or(|quickest| each <= quickest * DELAYED_FACTOR);
     all <= max / 4 || (all <= max / 2 && is_usual)
 }
 
@@ -94,7 +95,8 @@ mod tests {
     #[test]
     fn each_cause_defers_a_fence_for_a_bounded_time() {
         use DeferCause::{Commits, Stores};
-        let (began, mut deferral) = (Instant::now(), Deferral::default());
+        let began = Instant::now();
+        let mut deferral = Deferral::default();
         // Time in milliseconds, cause, whether the fence is deferred.
         let table = [
             (0, Stores, true),

@@ -86,7 +86,8 @@ mod tests {
     /// Each row holds, in milliseconds, the observation time, the oldest lock's start time, and the expected drain time
     /// (`None` if the locks are old).
     fn check(observations: &[(u64, Option<u64>, Option<u64>)]) {
-        let (mut locks, began) = (Locks::default(), Instant::now());
+        let mut locks = Locks::default();
+        let began = Instant::now();
         for &(at, oldest, expect) in observations {
             let sample = LockSample { oldest: oldest.map(stamp), oracle: Some(stamp(at)) };
             locks.seen(sample, OLD, began + Duration::from_millis(at));
@@ -137,7 +138,8 @@ mod tests {
 
     #[test]
     fn unobserved_locks_count_as_old_without_the_oracle_time() {
-        let (mut locks, began) = (Locks::default(), Instant::now());
+        let mut locks = Locks::default();
+        let began = Instant::now();
         for (at, oracle, expect) in [(10, None, true), (20, None, true), (30, Some(30), false), (40, None, false)] {
             let sample = LockSample { oldest: Some(stamp(at - 5)), oracle: oracle.map(stamp) };
             locks.seen(sample, OLD, began + Duration::from_millis(at));

@@ -159,10 +159,12 @@ impl Measurements {
     pub fn released(&mut self, now: Instant) {
         let Some(Held { fence, writes, reads }) = self.held.take() else { return };
         let pauses = Pauses { write: now - writes, read: reads.map_or(Duration::ZERO, |at| now - at) };
-        (self.last_pauses, self.released_at) = (Some(pauses), Some(now));
+        self.last_pauses = Some(pauses);
+        self.released_at = Some(now);
         self.lifted += 1;
         let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        let (write_us, read_us) = (us(pauses.write), us(pauses.read));
+        let write_us = us(pauses.write);
+        let read_us = us(pauses.read);
         self.unrecorded.extend(fence.map(|fence| JobPause { fence, write_us, read_us, by_catalog: false }));
     }
 
@@ -178,7 +180,8 @@ impl Measurements {
             }
             (Some(held), true) if reads && held.reads.is_none() => {
                 // Another driver fenced the reads.
-                (held.fence, held.reads) = (None, Some(now));
+                held.fence = None;
+                held.reads = Some(now);
             }
             (Some(_), true) => {}
         }
@@ -197,7 +200,8 @@ impl Measurements {
 
     /// Resets the count and the cooldown, so that an operator's retry starts afresh.
     pub fn forget_lifted(&mut self) {
-        (self.lifted, self.released_at) = (0, None);
+        self.lifted = 0;
+        self.released_at = None;
     }
 
     /// The next pause to write to the job's record.
@@ -344,7 +348,8 @@ mod tests {
 
     #[test]
     fn target_commit_latency_defaults_to_source_commit_latency() {
-        let (mut measures, ms) = (Measurements::default(), Duration::from_millis);
+        let mut measures = Measurements::default();
+        let ms = Duration::from_millis;
         measures.committed(ms(4));
         assert_eq!(measures.target_commit(), ms(4));
         measures.target_committed(ms(90));

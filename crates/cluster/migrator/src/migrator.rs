@@ -60,7 +60,8 @@ impl Migrator {
     async fn forget(&self, group: &Arc<Group>) {
         let mut catalog = group.fsm().catalog();
         // The catalog may prune a job before its markers are due, so they are remembered here.
-        let (mut markers, mut unseen) = (BTreeSet::<(JobId, GroupId)>::new(), FIRST_JOB);
+        let mut markers = BTreeSet::<(JobId, GroupId)>::new();
+        let mut unseen = FIRST_JOB;
         loop {
             let known = Arc::clone(&catalog.borrow_and_update());
             for job in known.jobs().filter(move |job| job.id >= unseen) {
@@ -86,7 +87,8 @@ impl Migrator {
     /// Runs a driver for each unfinished job. Dropping the future aborts the drivers.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: passes the time to the restart backoff")]
     async fn lead(&self, group: &Arc<Group>, leadership: &Arc<Leadership>) {
-        let (mut drivers, mut driven) = (JoinSet::new(), BTreeMap::new());
+        let mut drivers = JoinSet::new();
+        let mut driven = BTreeMap::new();
         let mut respawn = Respawn::default();
         let mut catalog = group.fsm().catalog();
         loop {

@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn rounds_start_past_the_estimated_size_and_skip_stalls() {
-        let (start, mut overrun) = (Instant::now(), Overrun::default());
+        let start = Instant::now();
+        let mut overrun = Overrun::default();
         // Seconds, total bytes written and imported, and those of the round.
         for (seconds, written_bytes, imported_bytes, expected) in [
             (0, 0, 0, None),

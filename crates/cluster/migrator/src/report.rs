@@ -81,9 +81,11 @@ impl Report<'_> {
     }
 
     fn pause_that_fits(&self, projected: Duration) -> String {
-        let (likely, allowed) = (projected.as_millis(), self.job.options.max_pause_ms);
+        let likely = projected.as_millis();
+        let allowed = self.job.options.max_pause_ms;
         let estimate = estimate(0, self.measures);
-        let (commits, locks) = (commit_time(&estimate).as_millis(), estimate.drain.as_millis());
+        let commits = commit_time(&estimate).as_millis();
+        let locks = estimate.drain.as_millis();
         format!(
             "a write pause within budget: {likely} ms are projected, and {allowed} ms are allowed (commits take \
              {commits} ms, and locks {locks} ms)"
@@ -154,15 +156,18 @@ mod tests {
 
     /// The progress of a job that copies 10 MiB per second at a 50% duty cycle.
     fn reported(phase: JobPhase, size: u64, observation: &Observation, step: &JobStep) -> JobProgress {
-        let (job, options) = (&job(5, phase), &MigratorOptions::default());
+        let job = &job(5, phase);
+        let options = &MigratorOptions::default();
         Report { job, options, measures: &measures(), size, limit: None }.before(observation, step, Instant::now())
     }
 
     #[test]
     fn an_eta_needs_a_size_a_rate_and_a_running_job() {
         use JobPhase::{Backfill, Cleanup, Failed, Planned};
-        let (copies, waits) = (JobStep::CopyVersions, JobStep::Wait(WaitingFor::Resume));
-        let (part, all) = (seen(import(10 * MIB, false, false)), seen(import(10 * MIB, true, true)));
+        let copies = JobStep::CopyVersions;
+        let waits = JobStep::Wait(WaitingFor::Resume);
+        let part = seen(import(10 * MIB, false, false));
+        let all = seen(import(10 * MIB, true, true));
         let table = [
             ("nothing is copied yet", reported(Planned, 0, &Observation::default(), &JobStep::PrepareImport), None),
             ("half is copied", reported(Backfill, 20 * MIB, &part, &copies), Some(2_000)),
@@ -187,7 +192,9 @@ mod tests {
 
     #[test]
     fn the_remaining_work_shrinks_with_each_chunk() {
-        let (job, options, measures) = (job(5, JobPhase::Backfill), MigratorOptions::default(), measures());
+        let job = job(5, JobPhase::Backfill);
+        let options = MigratorOptions::default();
+        let measures = measures();
         let report = Report { job: &job, options: &options, measures: &measures, size: 40 * MIB, limit: None };
         let known = JobProgress { waits_for: "kept from the last report".to_owned(), ..JobProgress::default() };
         // The tracker has five rows of 1 MiB. The copy has none, then two; then the tracker grows to eight.
@@ -212,7 +219,8 @@ mod tests {
         for (allowed, paused, expect) in [(0, false, 10), (20, false, 5), (2, false, 2), (0, true, 0), (2, true, 0)] {
             let mut job = SplitJob { paused, ..job(5, JobPhase::Backfill) };
             job.options.max_bytes_per_second = allowed * MIB;
-            let (options, measures) = (MigratorOptions::default(), measures());
+            let options = MigratorOptions::default();
+            let measures = measures();
             let report = Report { job: &job, options: &options, measures: &measures, size: 20 * MIB, limit: None };
             let before = report.before(&Observation::default(), &JobStep::CopyVersions, Instant::now());
             let during = report.during(before.clone(), &import(MIB, false, false), TrackerSize::default());
@@ -223,7 +231,8 @@ mod tests {
 
     #[test]
     fn slow_commits_report_a_wait_reason_and_no_eta() {
-        let (mut measures, options) = (measures(), MigratorOptions::default());
+        let mut measures = measures();
+        let options = MigratorOptions::default();
         measures.committed(Duration::from_millis(10));
         let observation = seen(import(10 * MIB, true, true));
         // The budget in milliseconds, and whether five commits plus the backlog fit in it.
@@ -238,7 +247,8 @@ mod tests {
 
     #[test]
     fn a_job_reports_its_write_limit() {
-        let (job, options) = (&job(5, JobPhase::Backfill), &MigratorOptions::default());
+        let job = &job(5, JobPhase::Backfill);
+        let options = &MigratorOptions::default();
         let report = Report { job, options, measures: &Measurements::default(), size: 0, limit: Some(70_000) };
         let reported = report.before(&Observation::default(), &JobStep::CopyTracked { close: false }, Instant::now());
         assert!(reported.waits_for.ends_with("writers are throttled to 70000 bytes per second"), "{reported:?}");

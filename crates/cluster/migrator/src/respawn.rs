@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn the_restart_backoff_doubles_up_to_a_minute() {
-        let (mut respawn, mut now) = (Respawn::default(), Instant::now());
+        let mut respawn = Respawn::default();
+        let mut now = Instant::now();
         let ms = Duration::from_millis;
         assert!(respawn.may_begin(JobId(1), now));
         for (times, pause) in [(1, 100), (2, 200), (3, 400), (4, 800)] {

@@ -96,7 +96,8 @@ impl Stall<'_> {
             }
             Stall::NoLeader(group) => format!("group {group} has had no leader for too long; restore it and retry"),
             Stall::Pause(Obstacle::Commits) => {
-                let (projected, commit) = (projected.as_millis(), measures.commit().as_millis());
+                let projected = projected.as_millis();
+                let commit = measures.commit().as_millis();
                 let target = measures.target_commit().as_millis();
                 format!(
                     "the projected write pause is {projected} ms and {allowed} ms are allowed; a commit takes \
@@ -115,8 +116,8 @@ impl Stall<'_> {
                 format!("the copy does not catch up with the writers: slow them down{or_longer}, and retry")
             }
             Stall::TooManyLiftedFences => {
-                let (times, ms) =
-                    (measures.lifted(), measures.last_pauses.map_or(0, |pauses| pauses.write.as_millis()));
+                let times = measures.lifted();
+                let ms = measures.last_pauses.map_or(0, |pauses| pauses.write.as_millis());
                 let or_longer = offer(", or");
                 format!(
                     "the cutover timed out {times} times, most recently after pausing writes for {ms} ms: check for \
@@ -130,7 +131,8 @@ impl Stall<'_> {
 /// Advises twice the pause that was `needed` or allowed, so that the retry does not fail by a narrow margin. `None`
 /// if the job already allows the longest pause.
 fn allow_longer_pause(job: &SplitJob, needed: Duration) -> Option<String> {
-    let (id, ms) = (job.id, needed.as_millis().max(job.options.max_pause_ms.into()));
+    let id = job.id;
+    let ms = needed.as_millis().max(job.options.max_pause_ms.into());
     let seconds = (2 * ms).div_ceil(1_000).min(MAX_PAUSE_SECONDS);
     let is_longer = 1_000 * seconds > u128::from(job.options.max_pause_ms);
     is_longer.then(|| format!("allow a longer pause with `drover job adjust {id} --max-pause {seconds}s`"))
@@ -146,7 +148,8 @@ mod tests {
         let pauses = [Obstacle::Commits, Obstacle::Locks, Obstacle::Writers].map(Stall::Pause);
         for stall in pauses.into_iter().chain([Stall::TooManyLiftedFences]) {
             for (projected_ms, seconds) in [(1_700, 4), (90_000, 60)] {
-                let (job, projected) = (job(7, JobPhase::Backfill), Duration::from_millis(projected_ms));
+                let job = job(7, JobPhase::Backfill);
+                let projected = Duration::from_millis(projected_ms);
                 let text = stall.explain(&job, &Measurements::default(), projected);
                 assert!(text.contains(&format!("`drover job adjust 7 --max-pause {seconds}s`")), "{text}");
             }
@@ -161,9 +164,10 @@ mod tests {
     fn a_job_is_stalled_without_progress_or_when_writers_outrun_it() {
         use JobStep::{CopyVersions, ResolveLocks, Wait};
         use Obstacle::{Commits, Locks, Writers};
-        let (copying, catch_up) = (job(1, JobPhase::Backfill), JobStep::CopyTracked { close: false });
-        let (quiet, advanced) =
-            (ProgressSignals::default(), ProgressSignals { advanced: true, ..ProgressSignals::default() });
+        let copying = job(1, JobPhase::Backfill);
+        let catch_up = JobStep::CopyTracked { close: false };
+        let quiet = ProgressSignals::default();
+        let advanced = ProgressSignals { advanced: true, ..ProgressSignals::default() };
         let failing = ProgressSignals { failing: Some("disk full"), ..quiet };
         let table = [
             (CopyVersions, quiet, None),
@@ -201,7 +205,8 @@ mod tests {
             (Cutover, None, 0, MAX_LIFTED_FENCES, None),
         ];
         for (phase, stall, seconds, lifted, expect) in table {
-            let (stalled, timeout) = (Duration::from_secs(seconds), Duration::from_secs(10));
+            let stalled = Duration::from_secs(seconds);
+            let timeout = Duration::from_secs(10);
             assert_eq!(
                 should_fail(&job(1, phase), stall, stalled, timeout, lifted),
                 expect,

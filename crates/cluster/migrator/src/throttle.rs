@@ -42,7 +42,8 @@ impl Throttle {
     /// future with the driver; the lease then expires by itself.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub(crate) async fn hold(&self, cluster: &Cluster, job: JobId) {
-        let (mut wanted, mut held) = (self.0.subscribe(), None);
+        let mut wanted = self.0.subscribe();
+        let mut held = None;
         loop {
             let current = *wanted.borrow_and_update();
             let lifted = held.filter(|_| current.is_none()).map(|held| WriteLimit { bytes_per_second: 0, ..held });

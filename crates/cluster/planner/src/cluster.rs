@@ -101,7 +101,10 @@ pub(crate) struct Group<'a> {
 
 impl<'a> Cluster<'a> {
     pub fn new(catalog: &'a Catalog, policy: &'a Policy, observations: &'a Observations, now: Duration) -> Self {
-        let (nodes, groups, limits, links) = (Vec::new(), BTreeMap::new(), Limits::of(policy), BTreeMap::new());
+        let nodes = Vec::new();
+        let groups = BTreeMap::new();
+        let limits = Limits::of(policy);
+        let links = BTreeMap::new();
         let routes = catalog.routes().into_iter().flat_map(|map| map.routes()).map(|route| (route.id, route)).collect();
         let mut cluster = Self { catalog, policy, observations, now, nodes, groups, routes, limits, links };
         let is_current = observations.are_current(now, policy.duration(PolicySetting::Interval));
@@ -217,7 +220,8 @@ impl<'a> Cluster<'a> {
     }
 
     fn add_group(&mut self, descriptor: &'a GroupDescriptor, record: &'a GroupRecord, routes: Vec<&'a Route>) {
-        let (id, placement) = (descriptor.id, self.catalog.placement(descriptor.id));
+        let id = descriptor.id;
+        let placement = self.catalog.placement(descriptor.id);
         let measured = routes.iter().filter_map(|route| record.route_statistics(route)).count();
         let figures = match record.statistics() {
             _ if routes.is_empty() => Figures::ZERO,
@@ -232,7 +236,9 @@ impl<'a> Cluster<'a> {
         let leader =
             record.leader.as_ref().map(|(node, _)| *node).filter(|node| descriptor.replicas.contains_key(node));
         let replaced = placement.replacement.filter(|(new, old)| new != old).map(|(_, old)| old);
-        let (mut members, mut live, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut live = Vec::new();
+        let mut failed = Vec::new();
         for (node, replica) in &descriptor.replicas {
             let has_failed = record.faults.get(&replica.id).is_some_and(|fault| {
                 let wait = if fault.is_permanent { PolicySetting::Interval } else { PolicySetting::DeadAfter };
@@ -256,7 +262,8 @@ impl<'a> Cluster<'a> {
                 live.push(node.id);
             }
         }
-        let (catalog, jobs) = (self.catalog, Vec::new());
+        let catalog = self.catalog;
+        let jobs = Vec::new();
         self.groups.insert(
             id,
             Group {
@@ -406,7 +413,8 @@ impl Group<'_> {
     /// Refuses unless the group can commit.
     pub fn check_quorum(&self) -> Result<(), String> {
         if !self.has_majority(|node| self.live.contains(node)) {
-            let (live, voters) = (self.live_voters(), self.voters().count());
+            let live = self.live_voters();
+            let voters = self.voters().count();
             return Err(format!("group {} has no live majority ({live} of {voters} voters)", self.id));
         }
         self.leader.map(drop).ok_or_else(|| format!("group {} has no leader", self.id))

@@ -28,7 +28,8 @@ impl Round {
 
     /// The nodes that differ from the majority. If digests differ and there is no majority, those are all.
     pub fn suspects(&self) -> Vec<u64> {
-        let (majority, differ) = (self.majority(), self.digests.values().min() != self.digests.values().max());
+        let majority = self.majority();
+        let differ = self.digests.values().min() != self.digests.values().max();
         self.digests.keys().copied().filter(|node| differ && Some(self.digests[node]) != majority).collect()
     }
 
@@ -42,7 +43,8 @@ impl Round {
             let found_in = after.disputed_in.take().unwrap_or(self.membership);
             match self.majority().filter(|_| found_in == self.membership || !guards::on(Guard::CopiesSettleNoDispute)) {
                 Some(digest) => {
-                    (after.majority_index, after.majority_digest) = (self.index, digest.to_be_bytes().to_vec().into());
+                    after.majority_index = self.index;
+                    after.majority_digest = digest.to_be_bytes().to_vec().into();
                 }
                 None => after.disputed_in = Some(found_in),
             }
@@ -52,7 +54,8 @@ impl Round {
             if self.next.is_empty() && after.began_ms != 0 {
                 after.compared_ms = after.began_ms;
             }
-            (after.cursor, after.disputed_in) = (self.next.into(), None);
+            after.cursor = self.next.into();
+            after.disputed_in = None;
         }
         after
     }

@@ -30,7 +30,8 @@ impl Cpu {
     pub fn of(status: &v1::NodeStatus) -> Option<Self> {
         let resources = status.resources.as_ref()?;
         let limit = u64::from(u32::try_from(resources.cpu_limit_millicores).ok()?);
-        let (spare, own) = (resources.cpu_spare_millicores?, resources.cpu_used_millicores?);
+        let spare = resources.cpu_spare_millicores?;
+        let own = resources.cpu_used_millicores?;
         (limit > 0).then_some(Self { limit, busy: limit.saturating_sub(spare), own: own.min(limit) })
     }
 

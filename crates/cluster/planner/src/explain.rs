@@ -45,7 +45,8 @@ pub fn explain(
     }
     // The driver runs no rule while it is idle.
     let plan = if is_idle(catalog) { Plan::default() } else { rules::run(&cluster) };
-    let (when, described) = (if policy.is_paused() { "once resumed" } else { "next" }, lines.len());
+    let when = if policy.is_paused() { "once resumed" } else { "next" };
+    let described = lines.len();
     for action in plan.actions.iter().filter(|action| concerns(catalog, action, subject)) {
         lines.push(format!("{when} ({}): {}, because {}", action.rule.name(), action.step, action.reason));
     }
@@ -211,7 +212,8 @@ fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
             ("sequential inserts", &statistics.tail_split),
         ] {
             lines.extend(point.iter().map(|point| {
-                let (key, crossing) = (group.label(&point.key), point.crossing_above);
+                let key = group.label(&point.key);
+                let crossing = point.crossing_above;
                 format!("a split for {what} would cut at \"{key}\", and {crossing}/s transactions would cross")
             }));
         }
@@ -223,7 +225,8 @@ fn describe_route(cluster: &Cluster, route: &Route) -> Vec<String> {
     for ((left, right), time) in
         cluster.observations.cold.iter().filter(|((left, right), _)| [*left, *right].contains(&route.id))
     {
-        let (time, limit) = (time.as_secs(), cluster.policy.duration(PolicySetting::MergeAfter).as_secs());
+        let time = time.as_secs();
+        let limit = cluster.policy.duration(PolicySetting::MergeAfter).as_secs();
         lines
             .push(format!("routes {left} and {right} have been small and idle for {time} s; merge_after is {limit} s"));
     }

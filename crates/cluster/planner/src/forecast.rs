@@ -7,7 +7,8 @@ use crate::{Observations, Plan, Rule, Subject};
 
 /// When each node is replaced if it stays silent, and which repairs `plan` could not start.
 pub fn forecast(catalog: &Catalog, observations: &Observations, plan: &Plan) -> v1::RepairForecast {
-    let (policy, mut forecast) = (catalog.policy(), v1::RepairForecast::default());
+    let policy = catalog.policy();
+    let mut forecast = v1::RepairForecast::default();
     for (id, node) in &observations.nodes {
         if catalog.is_decommissioning(*id) {
             forecast.replace_in_ms.insert(id.0, 0);

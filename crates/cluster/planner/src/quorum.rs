@@ -136,7 +136,8 @@ mod tests {
             let mut replica = v1::ReplicaStatus { group_id: 2, term: 5, last_log_index: 9_000, ..Default::default() };
             replica.set_role(if node_id == 1 { Role::Leader } else { Role::Follower });
             replica.follower_lag = [(2, 3), (3, 3)].into();
-            let (disk_free_bytes, disk_reserve_bytes) = (90, 100);
+            let disk_free_bytes = 90;
+            let disk_reserve_bytes = 100;
             v1::NodeStatus {
                 node_id,
                 disk_free_bytes,
@@ -184,8 +185,12 @@ mod tests {
     fn a_group_whose_disks_are_all_full_may_change_while_they_accept_entries() {
         let full = observe(|nodes| nodes.iter_mut().for_each(|node| node.disk_full = true));
         assert_eq!(full.check_removal(&VOTERS, NodeId(2)), Ok(()));
-        let exhausted =
-            observe(|nodes| nodes.iter_mut().for_each(|one| (one.disk_full, one.disk_free_bytes) = (true, 9)));
+        let exhausted = observe(|nodes| {
+            nodes.iter_mut().for_each(|one| {
+                one.disk_full = true;
+                one.disk_free_bytes = 9;
+            })
+        });
         assert!(exhausted.check_removal(&VOTERS, NodeId(2)).is_err());
     }
 }

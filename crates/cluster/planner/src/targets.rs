@@ -129,7 +129,8 @@ impl<'a> Round<'a> {
 
     /// The replicas at which the node gets no new groups. Its own figure can only raise the policy's default.
     pub fn replica_limit(&self, node: &Node) -> usize {
-        let (policy, setting) = (self.cluster.policy, PolicySetting::MaxReplicasPerNode);
+        let policy = self.cluster.policy;
+        let setting = PolicySetting::MaxReplicasPerNode;
         let resources = node.status.and_then(|status| status.resources.as_ref());
         let own = resources.filter(|_| !policy.values.contains_key(&setting)).map_or(0, |it| it.replica_limit);
         policy.count(setting).max(usize::try_from(own).unwrap_or(usize::MAX))
@@ -197,7 +198,8 @@ impl<'a> Round<'a> {
 
     /// Refuses unless a range of `bytes` fits on the disks of `target` and is as safe there as in `source`.
     pub fn check_target(&self, source: &Group, target: &Group, bytes: u64, rule: Rule) -> Result<(), String> {
-        let (cluster, id) = (self.cluster, target.id);
+        let cluster = self.cluster;
+        let id = target.id;
         let is_optional = rule > Rule::Replicas;
         let enough = if is_optional { usize::MAX } else { cluster.policy.count(PolicySetting::Replicas) };
         let needed = source.members.len().min(enough);
@@ -224,7 +226,8 @@ impl<'a> Round<'a> {
 
     /// The best group for a route of a retiring group.
     pub fn choose_successor(&self, source: &Group, route: &Route) -> Result<&'a Group<'a>, String> {
-        let (bytes, figures) = (source.route_bytes(route)?, source.record.route_figures(route));
+        let bytes = source.route_bytes(route)?;
+        let figures = source.record.route_figures(route);
         let check = |target: &Group| self.check_target(source, target, bytes, Rule::Retire);
         let best = self.other_groups(source.id).filter(|target| check(target).is_ok()).min_by_key(|target| {
             let is_weaker = self.check_target(source, target, bytes, Rule::Split).is_err();

@@ -75,7 +75,8 @@ impl Group {
     pub async fn describe_ranges(&self, intervals: &[Interval], deadline: Instant) -> Result<Vec<RangeFacts>, Error> {
         let leadership = self.require_leader()?;
         self.confirm_leadership(&leadership, deadline).await?;
-        let (state, store) = (self.fsm.state(), self.fsm.store());
+        let state = self.fsm.state();
+        let store = self.fsm.store();
         let facts = intervals.iter().map(|interval| {
             let mut facts = RangeFacts::default();
             for owned in state.owned.iter().filter(|owned| owned.interval.overlaps(interval)) {

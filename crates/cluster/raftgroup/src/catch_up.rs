@@ -62,8 +62,10 @@ impl Sending {
 
     /// Lists a round until the result is dropped.
     pub fn track(&self, snapshot: &SnapshotOf<TypeConfig, SnapshotDir>, restarts: u32) -> Arc<Round> {
-        let (index, checkpoint) = (index(snapshot.meta.last_log_id), snapshot.snapshot.lifetime());
-        let (round, mut all) = (Arc::new(Round { index, restarts, checkpoint, restart: Notify::new() }), self.0.lock());
+        let index = index(snapshot.meta.last_log_id);
+        let checkpoint = snapshot.snapshot.lifetime();
+        let round = Arc::new(Round { index, restarts, checkpoint, restart: Notify::new() });
+        let mut all = self.0.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&round));
         round
@@ -78,7 +80,8 @@ impl Group {
     /// Returns the index after which other replicas need the log, or `u64::MAX`. Ignores those that need more than the
     /// limit, and restarts their snapshots.
     pub(crate) fn hold_log(&self, metrics: &RaftMetrics<TypeConfig>) -> u64 {
-        let (presence, keep_bytes) = (self.options.presence.lock().clone(), self.options.log_keep_bytes);
+        let presence = self.options.presence.lock().clone();
+        let keep_bytes = self.options.log_keep_bytes;
         let store_bytes = presence.as_ref().map_or(0, |_| blocking::here(|| self.fsm.store().stats().live_sst_bytes));
         let limit = store_bytes.clamp(keep_bytes, keep_bytes.saturating_mul(MAX_GROWTH));
         let max_entries = self.options.max_held_entries.load(Ordering::Relaxed);

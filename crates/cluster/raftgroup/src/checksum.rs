@@ -29,7 +29,8 @@ impl Group {
     /// [`Reason::FailedPrecondition`] if the range is not armed here at `armed_at`, or the epoch has ended. The call
     /// after an error starts a new scan.
     pub async fn base_checksum(self: &Arc<Self>, job: JobId, armed_at: u64) -> Result<BaseChecksum, Error> {
-        let (epoch, state) = (self.armed_epoch(job, armed_at)?, self.fsm.state());
+        let epoch = self.armed_epoch(job, armed_at)?;
+        let state = self.fsm.state();
         let start = || {
             let task = tokio::spawn(Arc::clone(self).scan_checksum(job, armed_at, epoch));
             let panicked = |error| Error::definite(Reason::Internal, format!("failed to checksum a range: {error}"));

@@ -63,7 +63,8 @@ impl ChunkOrder {
         deadline: Instant,
     ) -> Turn<'_> {
         let (from, to) = Cursor::bounds(rows);
-        let (from, mut proposed) = ((job, from), self.0.subscribe());
+        let from = (job, from);
+        let mut proposed = self.0.subscribe();
         let is_due = async {
             // The order of the checks matters: a chunk is applied before it is removed from `proposed`.
             while !proposed.borrow_and_update().contains(&from)
@@ -162,7 +163,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_chunk_proceeds_once_its_predecessor_is_proposed() {
-        let (order, first, second) = (ChunkOrder::default(), tracked(5, 7), tracked(7, 9));
+        let order = ChunkOrder::default();
+        let first = tracked(5, 7);
+        let second = tracked(7, 9);
         let mut second = pin!(order.turn(JOB, &second, applied, idle(), late()));
         let other = order.turn(JobId(2), &first, applied, idle(), late()).await;
         other.proposed();
@@ -176,7 +179,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_chunk_proceeds_once_a_previous_leaders_chunk_is_applied() {
-        let (order, rows, (applies, seen)) = (ChunkOrder::default(), tracked(7, 9), watch::channel(5));
+        let order = ChunkOrder::default();
+        let rows = tracked(7, 9);
+        let (applies, seen) = watch::channel(5);
         let applied = || applied().map(|import| ImportJob { tracked: *applies.borrow(), ..import });
         let mut turn = pin!(order.turn(JOB, &rows, applied, seen, late()));
         assert!(turn.as_mut().now_or_never().is_none());

@@ -34,7 +34,8 @@ impl Group {
         if let Some(result) = cached_only(|| read(&self.fsm, request)) {
             return result.map_err(|error| self.read_error(error));
         }
-        let (tenant, request) = (self.tenant(request), request.clone());
+        let tenant = self.tenant(request);
+        let request = request.clone();
         // Boxed, so that it does not enlarge every request's future.
         Box::pin(self.read_disk(tenant, deadline, move |fsm| read(fsm, &request))).await
     }

@@ -138,11 +138,15 @@ fn heartbeat_intervals(group: GroupId, options: &GroupOptions) -> [Duration; 2] 
 impl Group {
     /// Triggers heartbeats whenever this replica leads and is awake, until it stops or is dropped.
     pub(crate) fn start_heartbeats(self: &Arc<Self>) {
-        let (group, metrics) = (Arc::downgrade(self), self.raft.server_metrics());
-        let (sharing, [short, long]) = (Arc::clone(&self.sharing), heartbeat_intervals(self.id, &self.options));
-        let (mut led, leadership) = (self.led.subscribe(), Arc::clone(&self.leadership));
+        let group = Arc::downgrade(self);
+        let metrics = self.raft.server_metrics();
+        let sharing = Arc::clone(&self.sharing);
+        let [short, long] = heartbeat_intervals(self.id, &self.options);
+        let mut led = self.led.subscribe();
+        let leadership = Arc::clone(&self.leadership);
         tokio::spawn(self.closed.clone().run_until_cancelled_owned(async move {
-            let (mut leading, mut silent_for) = (None, Duration::ZERO);
+            let mut leading = None;
+            let mut silent_for = Duration::ZERO;
             while led.wait_for(Option::is_some).await.is_ok() {
                 let permit = sharing.frequent_heartbeats.try_acquire();
                 let interval = if permit.is_ok() { short } else { long };
@@ -179,7 +183,8 @@ impl Group {
     /// Such an acknowledgement counts as a timely response.
     fn recent_acknowledgements(&self, limit: Duration) -> BTreeMap<NodeId, Option<Duration>> {
         let sent = self.raft.metrics().borrow_watched().heartbeat.clone().unwrap_or_default();
-        let (mut responses, now) = (self.contact.responses.lock(), Instant::now());
+        let mut responses = self.contact.responses.lock();
+        let now = Instant::now();
         let followers = sent.into_iter().filter(|(node, _)| *node != self.node.0).map(|(node, sent)| {
             let age = sent.map(|sent| sent.into_inner().elapsed()).filter(|age| *age < limit);
             if let Some(sent) = age.and_then(|age| now.checked_sub(age)) {
@@ -193,7 +198,8 @@ impl Group {
     /// Updates the round trip to a quorum. Returns false if the node needs a heartbeat to measure it again.
     fn measure_round_trip(&self, mut followers: impl Iterator<Item = NodeId> + Clone) -> bool {
         let is_quorum = |others: &[NodeId]| self.is_quorum(|node| node == self.node || others.contains(&node));
-        let (round_trips, now) = (self.sharing.round_trips.lock(), Instant::now());
+        let round_trips = self.sharing.round_trips.lock();
+        let now = Instant::now();
         let (round_trip, nearest) = round_trips.to_quorum(followers.clone(), now, is_quorum);
         *self.contact.round_trip.lock() = round_trip;
         *self.contact.nearest.lock() = nearest;
@@ -210,7 +216,8 @@ impl Group {
 
     /// The time within which a quorum has responded to this replica.
     pub(crate) fn quorum_silence(&self) -> Option<Duration> {
-        let (mut responses, now) = (self.contact.responses.lock().clone(), Instant::now());
+        let mut responses = self.contact.responses.lock().clone();
+        let now = Instant::now();
         responses.insert(self.node.0, now);
         let has_quorum = |since: &Instant| self.is_quorum(|node| responses.get(&node.0).is_some_and(|at| at >= since));
         responses.values().copied().filter(has_quorum).max().map(|since| now - since)

@@ -91,7 +91,8 @@ impl Group {
     async fn flush_loop(&self) {
         let mut applied = self.fsm.applied_log_id();
         let flushed = self.fsm.flushed_log_id();
-        let (mut lag_history, mut deferred) = (LagHistory::default(), 0);
+        let mut lag_history = LagHistory::default();
+        let mut deferred = 0;
         // A node opens all replicas at once. Spread their flushes over the interval, eight groups at a time.
         let first = tokio::time::Instant::now() + self.options.flush_interval / 64 * (self.id.0 / 8 % 64) as u32;
         let mut timer = tokio::time::interval_at(first, self.options.flush_interval);
@@ -187,7 +188,8 @@ impl Group {
         }
         let metrics = self.raft.metrics().borrow_watched().clone();
         let followers = followers(&metrics, lag_history, self.options.flush_interval, Instant::now());
-        let (keep_bytes, read_by_all) = (self.options.log_keep_bytes, retention::read_by_all(flushed, &followers));
+        let keep_bytes = self.options.log_keep_bytes;
+        let read_by_all = retention::read_by_all(flushed, &followers);
         // A log that does not grow can wait for a live follower, however slow it is.
         if is_idle && read_by_all < flushed {
             return Ok(());
@@ -345,7 +347,8 @@ impl Group {
         now: Timestamp,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let (mut safe_point, state) = (before(now, self.options.retention), self.fsm.state());
+        let mut safe_point = before(now, self.options.retention);
+        let state = self.fsm.state();
         let may_skip = leadership.is_asleep() && !self.keeps_too_much(deadline).await?;
         if may_skip && !self.needs_safe_point(safe_point) {
             return Ok(());
@@ -369,7 +372,8 @@ impl Group {
     /// Whether `safe_point` is worth an entry and a flush in a sleeping group. Without garbage, it may lag by half the
     /// retention.
     fn needs_safe_point(&self, safe_point: Timestamp) -> bool {
-        let (state, overdue) = (self.fsm.state(), before(safe_point, self.options.retention / 2));
+        let state = self.fsm.state();
+        let overdue = before(safe_point, self.options.retention / 2);
         state.owned.iter().any(|owned| owned.safe_point < overdue)
             || state.coalesces_at().is_some()
             || self.fsm.store().has_garbage_at(safe_point)

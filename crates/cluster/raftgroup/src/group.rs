@@ -124,13 +124,16 @@ impl Group {
             return Err(OpenError::LogMissing { applied });
         }
         let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
-        let (sending, streams) = (parts.network.sending.clone(), parts.network.streams.clone());
-        let (contact, lease_check) = (Arc::clone(&parts.network.contact), parts.network.lease_check.take());
+        let sending = parts.network.sending.clone();
+        let streams = parts.network.streams.clone();
+        let contact = Arc::clone(&parts.network.contact);
+        let lease_check = parts.network.lease_check.take();
         let vote_counts = parts.network.vote_counts.take();
         let log = parts.log.get_log_reader().await;
         parts.log.omit_large_commands();
         parts.state_machine.read_omitted_commands_from(log.clone());
-        let (observer, timestamps) = (Arc::clone(&sharing), Arc::clone(&parts.timestamps));
+        let observer = Arc::clone(&sharing);
+        let timestamps = Arc::clone(&parts.timestamps);
         parts.state_machine.observe_writes(move |writes| {
             let routes = timestamps.routes();
             let tenants = writes.iter().map(|write| Tenant::of_write(&write.op.kind, routes.as_deref()));
@@ -203,8 +206,11 @@ impl Group {
             let honoured = Duration::from_millis(self.options.election_max_ms);
             tokio::time::sleep(self.options.silence_after_restart() - honoured).await;
         }
-        let (current, led) = (Arc::clone(&self.leadership), self.led.clone());
-        let (group, load_window, contact) = (self.id, self.options.load_window, Arc::clone(&self.contact));
+        let current = Arc::clone(&self.leadership);
+        let led = self.led.clone();
+        let group = self.id;
+        let load_window = self.options.load_window;
+        let contact = Arc::clone(&self.contact);
         self.raft.run();
         self.start_heartbeats();
         let mut role = LeaderWatch::new(self.node, &self.raft);

@@ -19,9 +19,12 @@ use crate::group::{Group, GroupParts};
 /// Returns the indexes of the incomplete entries, and keeps Raft from applying any entry at its start if there is one.
 pub(crate) async fn find(parts: &mut GroupParts) -> io::Result<Vec<u64>> {
     let (applied, membership) = parts.state_machine.applied_state().await?;
-    let (log, mut reader) = (parts.log.get_log_state().await?, parts.log.get_log_reader().await);
-    let (mut next, end) = (index(applied.max(log.last_purged_log_id)) + 1, index(log.last_log_id) + 1);
-    let (mut found, mut is_sole_voter) = (Vec::new(), membership.voter_ids().eq([parts.node.0]));
+    let log = parts.log.get_log_state().await?;
+    let mut reader = parts.log.get_log_reader().await;
+    let mut next = index(applied.max(log.last_purged_log_id)) + 1;
+    let end = index(log.last_log_id) + 1;
+    let mut found = Vec::new();
+    let mut is_sole_voter = membership.voter_ids().eq([parts.node.0]);
     while next < end && guards::on(Guard::IncompleteEntriesWait) {
         let entries = reader.limited_get_log_entries(next, end).await?;
         next = entries.last().map_or(end, |last| last.log_id.index + 1);

@@ -28,7 +28,8 @@ impl Group {
         let kept = self.fsm.store().kept();
         let source = self.history_source.lock().await.clone();
         let Some(source) = source.filter(|_| !kept.is_empty()) else { return Ok(!kept.is_empty()) };
-        let (wanted, all) = (source(deadline).await?, Interval::all());
+        let wanted = source(deadline).await?;
+        let all = Interval::all();
         let slack = self.options.retention / 2;
         Ok(kept
             .within(&all)

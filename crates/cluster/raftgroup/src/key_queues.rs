@@ -44,7 +44,8 @@ impl KeyQueues {
 impl Drop for KeyTurn<'_> {
     fn drop(&mut self) {
         let mut queues = self.queues.0.lock();
-        (self.granted, self.queue) = (None, None);
+        self.granted = None;
+        self.queue = None;
         if queues.get(&self.key).is_some_and(|queue| Arc::strong_count(queue) == 1) {
             queues.remove(&self.key);
         }

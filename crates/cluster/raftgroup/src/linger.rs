@@ -52,7 +52,8 @@ impl Linger {
 
     /// Records the start of an entry, with the number of writes that are then queued or in flight.
     pub fn entry_began(&mut self, writes: usize) {
-        (self.peak, self.until) = (writes, None);
+        self.peak = writes;
+        self.until = None;
     }
 
     pub fn entry_finished(&mut self, took: Duration) {
@@ -89,7 +90,8 @@ mod tests {
         ];
         for row @ (writes, took_ms, idle_ms, queued, wait_ms) in table {
             let ended = Instant::now();
-            let (mut linger, now) = (after_entry(writes, MS * took_ms, ended), ended + MS * idle_ms);
+            let mut linger = after_entry(writes, MS * took_ms, ended);
+            let now = ended + MS * idle_ms;
             linger.observe(queued, now);
             assert_eq!(linger.wait_until(queued, now), wait_ms.map(|ms| now + MS * ms), "{row:?}");
         }
@@ -98,7 +100,8 @@ mod tests {
     #[test]
     fn arrivals_do_not_extend_a_wait_and_writers_that_left_cost_only_one() {
         let now = Instant::now();
-        let (mut linger, end) = (after_entry(64, 6 * MS, now), now + 3 * MS);
+        let mut linger = after_entry(64, 6 * MS, now);
+        let end = now + 3 * MS;
         assert_eq!(linger.wait_until(1, now), Some(end));
         assert_eq!(linger.wait_until(2, now + MS), Some(end));
         assert_eq!(linger.wait_until(2, end), None);

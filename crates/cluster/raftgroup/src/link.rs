@@ -116,7 +116,9 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
             }
             Some((request, (input, contact, sent)))
         });
-        let (target, contact, left_behind) = (self.target, Arc::clone(&self.contact), Arc::clone(&self.left_behind));
+        let target = self.target;
+        let contact = Arc::clone(&self.contact);
+        let left_behind = Arc::clone(&self.left_behind);
         let responses = self.link.stream_append(Box::pin(input.fuse()), option);
         Box::pin(async move {
             let responses = responses.await?.map(move |response| match response {

@@ -37,7 +37,9 @@ impl Group {
 
     /// Proposes `op`, and once more if a lock refuses it and goes away soon.
     pub(crate) async fn write_in_turn(&self, op: WriteOp, deadline: Instant) -> Result<Outcome, Error> {
-        let (leadership, prepare, observed) = (self.require_leader()?, prepare_of(&op), op.observed_version);
+        let leadership = self.require_leader()?;
+        let prepare = prepare_of(&op);
+        let observed = op.observed_version;
         // Leave time to respond, or the coordinator would have to treat the outcome as unknown.
         let until = || (Instant::now() + MAX_WAIT.min(deadline.saturating_duration_since(Instant::now()) / 4)).into();
         let locked = prepare.iter().flat_map(|prepare| &prepare.mutations).map(|mutation| &mutation.key);

@@ -91,7 +91,8 @@ impl Group {
         turn: Option<Turn<'_>>,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let (command, on_queued) = (command.encode(leadership.term)?, || turn.iter().for_each(Turn::proposed));
+        let command = command.encode(leadership.term)?;
+        let on_queued = || turn.iter().for_each(Turn::proposed);
         let (_, reply) = propose_control(self, leadership, command, deadline, on_queued).await?;
         Self::changed(reply)
     }

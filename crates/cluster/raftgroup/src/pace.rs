@@ -53,7 +53,8 @@ mod tests {
             (80, 110, Some(30)),
             (80, 130, None),
         ];
-        let (ms, now) = (Duration::from_millis, Instant::now());
+        let ms = Duration::from_millis;
+        let now = Instant::now();
         for row @ (round_trip, took, spacing) in table {
             let mut pace = Pace::default();
             pace.entry_began(now);

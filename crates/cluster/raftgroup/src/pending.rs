@@ -258,7 +258,8 @@ mod tests {
         let ticket = registry.register(vec![key("a")]);
         let snapshot = registry.blocking_key(b"a", Some(ts(5))).remove(0);
         let latest = registry.blocking_key(b"a", None).remove(0);
-        let (mut snapshot, mut latest) = (Box::pin(snapshot.resolved(Some(ts(5)))), Box::pin(latest.resolved(None)));
+        let mut snapshot = Box::pin(snapshot.resolved(Some(ts(5))));
+        let mut latest = Box::pin(latest.resolved(None));
         assert!(snapshot.as_mut().now_or_never().is_none());
         registry.assign(&ticket, ts(6));
         assert!(snapshot.as_mut().now_or_never().is_some());

@@ -116,7 +116,8 @@ impl Group {
         if linearizer.await_ready(&self.raft).await.is_err() {
             return false;
         }
-        let (mut confirmed, mut unasked) = (Vec::from_iter(sender), acknowledgements.nodes(leadership.term));
+        let mut confirmed = Vec::from_iter(sender);
+        let mut unasked = acknowledgements.nodes(leadership.term);
         if !self.is_quorum_with(&unasked) {
             return false;
         }
@@ -165,7 +166,8 @@ impl Group {
     /// within `lease`, and otherwise sends heartbeats.
     pub(crate) async fn ask_raft(&self, lease: Duration) -> Result<Linearizer<TypeConfig>, Error> {
         self.stats.heartbeat_proof();
-        let (raft, closed) = (self.raft.clone(), self.closed.clone());
+        let raft = self.raft.clone();
+        let closed = self.closed.clone();
         let linearizer = self.proofs.join(lease, move |lease| async move {
             let option = LinearizerOption::new(Some(lease), true);
             // This task can outlive its callers, and openraft logs an error for a request that waits while it stops.

@@ -94,8 +94,8 @@ impl Proposer {
     /// # Errors
     /// The error is definite if the write was not and will not be proposed, and unknown otherwise.
     pub async fn write(&self, op: WriteOp, tenant: Tenant, deadline: Instant) -> Result<Outcome, Error> {
-        let (lane, bytes) =
-            (Lane::of(&op.kind), op.kind.payload_bytes() + op.kind.lock_overhead_bytes() + op.kind.reserved_bytes());
+        let lane = Lane::of(&op.kind);
+        let bytes = op.kind.payload_bytes() + op.kind.lock_overhead_bytes() + op.kind.reserved_bytes();
         // A write that exceeds its lane's capacity takes all of it and runs alone.
         let size = u32::try_from(bytes + 256).unwrap_or(u32::MAX).min(lane.capacity(self.max_bytes));
         let free = &self.capacity[lane as usize];
@@ -104,7 +104,8 @@ impl Proposer {
             Some(Ok(capacity)) => capacity,
             _ => Box::pin(self.wait_for_capacity(free, size, needs_turn.then_some(tenant), deadline)).await?,
         };
-        let (stage, cost) = (Arc::new(AtomicU8::new(QUEUED)), cost(&op.kind, bytes));
+        let stage = Arc::new(AtomicU8::new(QUEUED));
+        let cost = cost(&op.kind, bytes);
         let (reply, outcome) = oneshot::channel();
         self.queue
             .send(Queued { op, tenant, bytes, cost, stage: Arc::clone(&stage), reply, _permit: capacity })
@@ -200,7 +201,8 @@ impl Pipeline {
     async fn run(mut self, mut incoming: mpsc::UnboundedReceiver<Queued>) {
         let mut requested: FuturesOrdered<TimestampRequest> = FuturesOrdered::new();
         let mut proposed: FuturesUnordered<Proposed> = FuturesUnordered::new();
-        let (mut queue, mut overtaken) = (Queue::default(), Vec::new());
+        let mut queue = Queue::default();
+        let mut overtaken = Vec::new();
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             // Overtaken batches request new timestamps together, once no other request is in flight. A batch that
@@ -279,7 +281,8 @@ impl Pipeline {
         self.linger.observe(queue.unfinished(), now);
         let round_trip = *self.parts.contact.round_trip.lock();
         loop {
-            let (entries, options) = (requested.len() + proposed, &self.parts.options);
+            let entries = requested.len() + proposed;
+            let options = &self.parts.options;
             let due = self.pace.due(round_trip).filter(|_| queue.may_begin_paced(requested.len(), entries, options));
             let may_wait = due.is_none_or(|due| now < due);
             if may_wait && !queue.may_begin(requested.len(), entries, options) {

@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn an_older_snapshot_replaces_only_an_expired_proof() {
-        let (proven, start) = (Proven::default(), Instant::now());
+        let proven = Proven::default();
+        let start = Instant::now();
         let ms = |ms| start + Duration::from_millis(ms);
         let [old, new] = [1, 2].map(|at| Snapshot { at: Timestamp::from_raw(at), observed: None });
         proven.record(new, ms(0), ms(100));

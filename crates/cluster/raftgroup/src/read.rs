@@ -138,7 +138,8 @@ impl Group {
                 // Wait for pending writes up to the commit timestamp before validating. One of them could otherwise
                 // change the read set below that timestamp after the check had passed.
                 self.admit_read(&Scope::Reads(&request.reads), Some(request.commit_ts), sender, deadline).await?;
-                let (keys, intervals) = (request.reads.keys.len(), request.reads.intervals.len());
+                let keys = request.reads.keys.len();
+                let intervals = request.reads.intervals.len();
                 let scans = keys > MAX_INLINE_KEYS || intervals > 0;
                 let _turn = self.validation_turn(self.tenant(&request), scans, deadline).await?;
                 self.record_load(&Request::refresh(&request.reads, primary.as_ref()));
@@ -308,7 +309,8 @@ impl Group {
         tokio::task::consume_budget().await;
         // Take the time before the proof. Its expiry must count from when it began, or a slow proof could be reused
         // after the voters have elected another leader.
-        let (leadership, now) = (self.require_leader()?, Instant::now());
+        let leadership = self.require_leader()?;
+        let now = Instant::now();
         if !leadership.proven.covers(snapshot, now) {
             self.confirm_leadership_for(&leadership, sender, deadline).await?;
             // An isolated leader thus stops serving by the time that its voters' promises end.

@@ -328,7 +328,8 @@ impl Group {
             let slot = leadership.reservations.enqueue(reservation)?;
             let unless_granted = slot.ended.clone().drop_guard();
             let (activated, activation) = oneshot::channel();
-            let (owner, queued) = (Arc::clone(&leadership), Arc::clone(&slot));
+            let owner = Arc::clone(&leadership);
+            let queued = Arc::clone(&slot);
             tokio::spawn(async move { owner.reservations.run(&queued, activated).await });
             let drained = async {
                 for writes in activation.await.map_err(|_| ended_early())? {
@@ -463,7 +464,8 @@ mod tests {
     }
 
     fn start(all: &Arc<Reservations>, id: u8, key: &'static str) -> oneshot::Receiver<Vec<TaskTracker>> {
-        let (all, slot) = (Arc::clone(all), all.enqueue(reservation(id, key)).unwrap());
+        let slot = all.enqueue(reservation(id, key)).unwrap();
+        let all = Arc::clone(all);
         let (activated, activation) = oneshot::channel();
         tokio::spawn(async move { all.run(&slot, activated).await });
         activation
@@ -476,7 +478,8 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_waited_goes_before_the_next_reservation() {
         let all = Arc::default();
-        let (first, second) = (start(&all, 1, "hot"), start(&all, 2, "hot"));
+        let first = start(&all, 1, "hot");
+        let second = start(&all, 2, "hot");
         assert!(first.await.unwrap().is_empty());
         assert!(all.try_admit(&write("cold")).is_ok());
         let blockers = all.try_admit(&write("hot")).unwrap_err();
@@ -521,7 +524,8 @@ mod tests {
         let blockers = all.try_admit(&write("hot")).unwrap_err();
         let error = all.admit_after(&blockers, Duration::ZERO).await.unwrap_err();
         assert!(error.is_transient() && !error.is_unknown(), "{error}");
-        let (other, released) = (start(&all, 2, "other"), tokio::time::Instant::now());
+        let other = start(&all, 2, "other");
+        let released = tokio::time::Instant::now();
         all.release(TxnId([1; 16]));
         assert!(all.try_admit(&write("hot")).is_ok());
         other.await.unwrap();

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn a_follower_that_is_catching_up_may_stall_briefly() {
-        let (mut lag_history, began) = (LagHistory::default(), Instant::now());
+        let mut lag_history = LagHistory::default();
+        let began = Instant::now();
         let table = [(0, 100, true), (30, 50, true), (31, 51, true), (59, 99, true), (60, 60, true), (90, 70, false)];
         for (seconds, behind, expect) in table {
             let now = began + Duration::from_secs(seconds);

@@ -23,7 +23,8 @@ pub(crate) struct RoundTrips(BTreeMap<NodeId, Vec<Response>>);
 
 impl RoundTrips {
     pub fn record(&mut self, from: NodeId, sent: Instant, now: Instant) {
-        let (responses, took) = (self.0.entry(from).or_default(), now - sent);
+        let responses = self.0.entry(from).or_default();
+        let took = now - sent;
         // An earlier, slower response can never be the fastest again.
         responses.retain(|earlier| earlier.took < took && now - earlier.at < WINDOW);
         responses.push(Response { took, at: now });
@@ -55,7 +56,9 @@ mod tests {
 
     #[test]
     fn the_fastest_recent_responses_of_a_quorum_count() {
-        let (mut trips, start, ms) = (RoundTrips::default(), Instant::now(), Duration::from_millis);
+        let mut trips = RoundTrips::default();
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         for (from, sent, took) in [(2, 0, 1), (3, 0, 90), (2, 100, 30), (3, 200, 70), (3, 300, 200), (4, 0, 2)] {
             trips.record(NodeId(from), start + ms(sent), start + ms(sent + took));
         }

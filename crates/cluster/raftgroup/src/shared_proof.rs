@@ -81,7 +81,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_neither_joins_nor_awaits_a_proof_that_has_begun() {
-        let (proofs, (begin, begun)) = (SharedProof::new(), oneshot::channel());
+        let proofs = SharedProof::new();
+        let (begin, begun) = oneshot::channel();
         let _first = proofs.join(LEASE, |_| {
             begin.send(()).unwrap();
             pending()

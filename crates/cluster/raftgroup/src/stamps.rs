@@ -143,7 +143,8 @@ mod tests {
     }
 
     fn decision(commit_ts: u64, key: Bytes) -> TxnDecide {
-        let (start_ts, commit_ts) = (Timestamp::ZERO, Timestamp::from_raw(commit_ts));
+        let start_ts = Timestamp::ZERO;
+        let commit_ts = Timestamp::from_raw(commit_ts);
         TxnDecide { txn: TXN, start_ts, commit_ts, fingerprint: 0, keys: vec![key], remote: Vec::new() }
     }
 

@@ -60,7 +60,8 @@ impl SuspendWatch {
     /// Returns whether the lease can be trusted (no suspension within the last lease period), and whether this call
     /// detected a new suspension.
     pub fn check(&self) -> (bool, bool) {
-        let (lead, now) = ((self.lead)(), Instant::now());
+        let lead = (self.lead)();
+        let now = Instant::now();
         let mut seen = self.seen.lock();
         let noticed = seen.note(lead, now, self.lease);
         (seen.trusts_lease(now), noticed)
@@ -87,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_lease_is_distrusted_for_its_whole_length_after_a_suspension() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let mut seen = Observation { lead: ms(100), distrust_until: None };
         let lease = ms(600);
         assert!(!seen.note(ms(101), start, lease), "clock read jitter is not a suspension");

@@ -59,7 +59,8 @@ impl Group {
 
     /// Removes the files of purged entries, and those that no entry came to name.
     pub(crate) async fn table_removal_loop(&self) {
-        let (tables, mut applied) = (self.fsm.tables(), self.fsm.applied_log_id());
+        let tables = self.fsm.tables();
+        let mut applied = self.fsm.applied_log_id();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             if tables.is_empty() {

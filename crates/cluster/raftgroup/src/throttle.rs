@@ -85,11 +85,14 @@ impl Throttle {
         match leases.iter_mut().find(|lease| lease.job == job) {
             Some(lease) if lease.epoch > epoch => return false,
             Some(lease) => {
-                (lease.epoch, lease.interval, lease.until) = (epoch, interval.clone(), until);
+                lease.epoch = epoch;
+                lease.interval = interval.clone();
+                lease.until = until;
                 lease.bytes_per_second = bytes_per_second;
             }
             None => {
-                let (interval, lifted) = (interval.clone(), CancellationToken::new());
+                let interval = interval.clone();
+                let lifted = CancellationToken::new();
                 leases.push(Lease { job, epoch, interval, bytes_per_second, until, next: now, lifted });
             }
         }

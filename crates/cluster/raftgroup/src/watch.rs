@@ -140,7 +140,8 @@ impl Group {
     async fn read_spans(&self, node: Option<NodeId>, spans: &[SpanRead], deadline: Instant) -> Result<Pages, Error> {
         let reads = ReadSet { keys: Vec::new(), intervals: spans.iter().map(|span| span.interval.clone()).collect() };
         self.admit_read(&Scope::Reads(&reads), spans.iter().map(|span| span.through).max(), None, deadline).await?;
-        let (index, budget) = (self.fsm.watch_index(), &self.options.watch);
+        let index = self.fsm.watch_index();
+        let budget = &self.options.watch;
         index.set_limit(budget.share());
         let read = self.fsm.watch(node, spans);
         if index.needs_sweeper() {
@@ -161,7 +162,9 @@ impl Group {
     }
 
     fn start_walk(&self, mut walk: Walk) -> Result<(), Error> {
-        let (leadership, fsm, budget) = (self.require_leader()?, self.fsm.clone(), Arc::clone(&self.options.watch));
+        let leadership = self.require_leader()?;
+        let fsm = self.fsm.clone();
+        let budget = Arc::clone(&self.options.watch);
         if fsm.watch_index().begin_walk(walk.interval()) {
             tokio::spawn(async move {
                 let segment = leadership.over.run_until_cancelled(budget.walk(&fsm, &mut walk)).await;

@@ -115,8 +115,8 @@ impl Group {
             WriteKind::Txn(step) => match step.as_ref() {
                 TxnWrite::Commit(commit) if commit.reads.intervals.is_empty() && state.locks == 0 => Ok(()),
                 TxnWrite::Commit(commit) => {
-                    let (size, limits) =
-                        ((commit.mutations.len(), commit.reads.intervals.len()), self.options.validation);
+                    let size = (commit.mutations.len(), commit.reads.intervals.len());
+                    let limits = self.options.validation;
                     self.read_sized(size, commit, deadline, move |fsm, commit| {
                         fsm.check_commit_unlocked(commit, observed)?;
                         fsm.check_reads_bounded(commit, limits, observed)

@@ -209,7 +209,9 @@ impl Queue {
 
     /// Takes one entry's worth of writes, skipping cancelled ones.
     pub fn entry(&mut self, options: &GroupOptions) -> Vec<Queued> {
-        let (mut writes, mut bytes, mut cost) = (Vec::with_capacity(self.len().min(options.max_entry_ops)), 0, 0);
+        let mut writes = Vec::with_capacity(self.len().min(options.max_entry_ops));
+        let mut bytes = 0;
+        let mut cost = 0;
         while bytes < options.max_entry_bytes as usize
             && cost < self.entry_cost(options)
             && writes.len() < options.max_entry_ops
@@ -241,7 +243,8 @@ mod tests {
             let op = WriteOp { kind, observed_version: Some(CatalogVersion(1)), idempotency: None };
             let stage = Arc::new(AtomicU8::new(QUEUED));
             let capacity = Arc::clone(&capacity).try_acquire_owned().unwrap();
-            let (tenant, reply) = (Tenant::Background, oneshot::channel().0);
+            let tenant = Tenant::Background;
+            let reply = oneshot::channel().0;
             Queued { op, tenant, bytes: 6, cost: 6, stage, reply, _permit: capacity }
         };
         let mut queue = Queue { arrived: (0..waiting).map(|_| write()).collect(), in_flight, ..Queue::default() };
@@ -280,10 +283,14 @@ mod tests {
 
     #[test]
     fn a_finish_waits_for_the_next_entry_only_in_a_busy_group() {
-        let (options, now, wait) = (GroupOptions::default(), Instant::now(), Duration::from_millis(50));
-        let (mut waiting, put) = (Queue::default(), || queue(1, 0).entry(&options));
+        let options = GroupOptions::default();
+        let now = Instant::now();
+        let wait = Duration::from_millis(50);
+        let mut waiting = Queue::default();
+        let put = || queue(1, 0).entry(&options);
         let finish = || {
-            let (mut writes, txn) = (put(), TxnRef { id: TxnId([1; 16]), attempt: Default::default() });
+            let mut writes = put();
+            let txn = TxnRef { id: TxnId([1; 16]), attempt: Default::default() };
             writes[0].op.kind = WriteKind::Txn(Box::new(TxnWrite::Finish(TxnFinish { txn, primary: "k".into() })));
             writes
         };

@@ -102,8 +102,10 @@ where
         let open = stream.message(LinkBody::AppendOpen(v1::AppendOpen { group_id: group.0, replica_id: replica.0 }));
         let queued = tokio::time::timeout(stall(&tuning), stream.outbox().send(open)).await;
         queued.map_err(|_| unreachable("the link is stalled"))?.map_err(|_| lost())?;
-        let (version, requests) = (connection.version, Some(requests));
-        let (outgoing, in_flight) = (VecDeque::new(), VecDeque::new());
+        let version = connection.version;
+        let requests = Some(requests);
+        let outgoing = VecDeque::new();
+        let in_flight = VecDeque::new();
         Ok(Self { peer, version, floor, tuning, requests, stream, outgoing, reserving: None, in_flight })
     }
 
@@ -163,7 +165,8 @@ where
             self.stream.check_size(&next.message).map_err(unreachable)?;
             let bytes = next.message.encoded_len();
             let permits = u32::try_from(bytes.clamp(1, self.tuning.append_window_bytes.max(1))).unwrap_or(u32::MAX);
-            let (capacity, outbox) = (Arc::clone(&self.peer.append_capacity), self.stream.outbox());
+            let capacity = Arc::clone(&self.peer.append_capacity);
+            let outbox = self.stream.outbox();
             if let Ok(capacity) = Arc::clone(&capacity).try_acquire_many_owned(permits)
                 && let Some(slot) = outbox.try_reserve(bytes)
             {

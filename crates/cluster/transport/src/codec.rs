@@ -68,7 +68,8 @@ pub(crate) fn split_append(
         });
         let rest = request.entries.split_off(too_many.map_or(request.entries.len(), |at| at.max(1)));
         let last = AppendSpan::of(&request).last;
-        let (vote, leader_commit) = (request.vote, request.leader_commit);
+        let vote = request.vote;
+        let leader_commit = request.leader_commit;
         parts.push(request);
         if rest.is_empty() {
             return parts;

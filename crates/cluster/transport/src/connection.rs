@@ -78,7 +78,8 @@ impl Connection {
         stamps.map_or(Ok(()), |stamps| stamps.check(to, response.witness.as_ref()))?;
 
         let promise = promises.record(to, Duration::from_millis(response.lease_promise_ms));
-        let (session, version) = (response.session, crate::version::of_handshake(&response.version));
+        let session = response.session;
+        let version = crate::version::of_handshake(&response.version);
         let lost = CancellationToken::new();
         let cause = Arc::new(Mutex::new(String::new()));
         let open = || async {

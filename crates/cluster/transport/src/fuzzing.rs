@@ -132,7 +132,9 @@ pub fn snapshot_install(bytes: &[u8]) -> bool {
 pub fn snapshot_installs() -> Vec<Vec<u8>> {
     let vote = |term| Some(pb::Vote { term, node_id: 1, committed: true });
     let request = |term| {
-        let (group_id, replica_id, snapshot_id) = (2, 2, "s".to_owned());
+        let group_id = 2;
+        let replica_id = 2;
+        let snapshot_id = "s".to_owned();
         v1::InstallSnapshotRequest { group_id, replica_id, vote: vote(term), snapshot_id }
     };
     [2, 300].map(|term| request(term).encode_to_vec()).into()

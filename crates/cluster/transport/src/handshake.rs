@@ -161,7 +161,8 @@ fn supported_release(node: u64, stated: &str) -> Result<(), Error> {
 }
 
 fn lease_terms(me: &PeerOptions, node: u64, promise_ms: u64, trust_ms: u64) -> Result<(), Error> {
-    let (ours, theirs) = (me.lease, LeaseTerms { promise_ms, trust_ms });
+    let ours = me.lease;
+    let theirs = LeaseTerms { promise_ms, trust_ms };
     if ours.fit(theirs) || !guards::on(Guard::LeaseTermsFit) {
         return Ok(());
     }

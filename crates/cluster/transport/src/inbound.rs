@@ -142,7 +142,9 @@ impl Inbound {
         let Ok(permit) = Arc::clone(&self.calls).try_acquire_owned() else {
             return self.respond(id, LinkBody::GroupResponse(encode_group_response(Err(overloaded())))).await;
         };
-        let (service, outbox, limit) = (Arc::clone(&self.service), self.outbox.clone(), self.max_message_bytes);
+        let service = Arc::clone(&self.service);
+        let outbox = self.outbox.clone();
+        let limit = self.max_message_bytes;
         tokio::spawn(async move {
             let changes = may_change(&request);
             let (response, held) = service.held_group_call(request).await;
@@ -161,7 +163,8 @@ impl Inbound {
     }
 
     async fn raft_request(&self, id: u64, request: v1::RaftRequest) {
-        let (group, replica) = (GroupId(request.group_id), ReplicaId(request.replica_id));
+        let group = GroupId(request.group_id);
+        let replica = ReplicaId(request.replica_id);
         let Some(raft) = self.service.raft(group, replica) else {
             let why = format!("this node does not hold replica {replica} of group {group}");
             return self.respond(id, raft_error(why)).await;

@@ -114,7 +114,8 @@ impl GroupNetwork {
     ) -> Result<(v1::raft_response::Body, Option<VoteCount>), RPCError<TypeConfig>> {
         let limit = option.hard_ttl();
         let deadline = Instant::now() + limit;
-        let (group_id, replica_id) = (self.shared.group.0, self.replica.0);
+        let group_id = self.shared.group.0;
+        let replica_id = self.replica.0;
         let request = LinkBody::RaftRequest(v1::RaftRequest { group_id, replica_id, body: Some(body) });
         let call = async {
             self.shared.pool.peer(self.node)?.connection(deadline).await?.control.call(request, deadline).await
@@ -198,7 +199,8 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
             return stream_append_sequential(self, input, option);
         }
         let GroupNetworkFactory { pool, group, floor, .. } = &self.shared;
-        let (peer, tuning) = (pool.peer(self.node), pool.options().tuning.clone());
+        let peer = pool.peer(self.node);
+        let tuning = pool.options().tuning.clone();
         let responses: BoxStream<'s, _> =
             append_stream::stream_append(peer, (*group, self.replica), floor.clone(), tuning, input);
         Box::pin(std::future::ready(Ok(responses)))

@@ -369,7 +369,8 @@ impl PeerPool {
         }
         let mut peers = self.peers.write();
         let peer = peers.entry(node).or_insert_with(|| {
-            let (fallbacks, stats) = (self.fallbacks_of(node), self.stats_of(node));
+            let fallbacks = self.fallbacks_of(node);
+            let stats = self.stats_of(node);
             Arc::new(Peer::start(self, node, address.to_owned(), fallbacks, stats))
         });
         Arc::clone(peer)

@@ -81,7 +81,8 @@ impl PeerPool {
     }
 
     fn question(&self, node: NodeId, port: &str, question: Bytes) -> v1::AskPortRequest {
-        let (from_node, to_node) = (self.me.node_id.0, node.0);
+        let from_node = self.me.node_id.0;
+        let to_node = node.0;
         v1::AskPortRequest { port: port.to_owned(), question, from_node, to_node, timeout_ms: 0 }
     }
 

@@ -58,13 +58,15 @@ impl InternalServer {
     pub fn new(pool: Arc<PeerPool>, service: Arc<dyn NodeService>) -> TonicInternalServer<Self> {
         let tuning = &pool.options().tuning;
         let [stall, keep] = [tuning.snapshot_stall_ms, tuning.snapshot_keep_ms].map(Duration::from_millis);
-        let (snapshots, limit) = (Arc::new(Receiver::new(Arc::clone(&service), stall, keep)), tuning.max_message_bytes);
+        let snapshots = Arc::new(Receiver::new(Arc::clone(&service), stall, keep));
+        let limit = tuning.max_message_bytes;
         let server = Self { pool, service, sessions: Sessions::default(), snapshots, refused: Mutex::default() };
         TonicInternalServer::new(server).max_decoding_message_size(limit).max_encoding_message_size(limit)
     }
 
     fn report_refusal(&self, node: u64, error: &Error) {
-        let (mut refused, refusal) = (self.refused.lock(), (node, error.message.clone()));
+        let mut refused = self.refused.lock();
+        let refusal = (node, error.message.clone());
         if refused.contains(&refusal) {
             tracing::debug!(node, error = %error.message, "handshake refused again");
             return;

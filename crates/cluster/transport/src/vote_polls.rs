@@ -35,7 +35,8 @@ impl VotePolls {
     pub(crate) fn start(connection: impl Fn() -> Option<Arc<Connection>> + Send + 'static) -> Self {
         let (queue, mut waiting) = mpsc::unbounded_channel();
         tokio::spawn(async move {
-            let (mut callers, mut lone_polls) = (Vec::new(), LONE_POLLS);
+            let mut callers = Vec::new();
+            let mut lone_polls = LONE_POLLS;
             while waiting.recv_many(&mut callers, usize::MAX).await > 0 {
                 if lone_polls < LONE_POLLS {
                     gather(&mut waiting, &mut callers).await;

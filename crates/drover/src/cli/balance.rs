@@ -78,7 +78,8 @@ pub fn policy_json(policy: &BalancePolicy) -> Value {
     if let Some(zones) = policy.settings.iter().find(|setting| setting.name == LEADER_ZONES) {
         object[LEADER_ZONES] = zones.value.split_terminator(',').collect();
     }
-    (object["mode"], object["paused"]) = (json!(policy.mode), json!(policy.paused));
+    object["mode"] = json!(policy.mode);
+    object["paused"] = json!(policy.paused);
     object
 }
 
@@ -124,7 +125,9 @@ pub async fn wait_for_planner<T>(
     client: &Client,
     poll: impl AsyncFn() -> Result<ControlFlow<T, String>, Error>,
 ) -> Result<T, Error> {
-    let (spinner, mut asked, mut printed) = (ProgressBar::new_spinner(), Instant::now(), BTreeSet::new());
+    let spinner = ProgressBar::new_spinner();
+    let mut asked = Instant::now();
+    let mut printed = BTreeSet::new();
     loop {
         match poll().await {
             Ok(ControlFlow::Break(result)) => return Ok(result),

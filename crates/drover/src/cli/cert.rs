@@ -142,7 +142,8 @@ pub fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Re
                 let kept =
                     node_certificate(dir).context("--add needs the current certificate; nothing was changed")?.names;
                 names.retain(|name| !kept.contains(name));
-                (names, issue.overwrite) = ([kept, names].concat(), true);
+                names = [kept, names].concat();
+                issue.overwrite = true;
             }
             vec![issue.run(dir, &Holder::node(&names).map_err(UsageError)?)?]
         }
@@ -234,7 +235,9 @@ impl RevokeArgs {
             let named = |one: Certificate| (one.subject.ok().map(|subject| subject.to_string()), Serial(one.serial));
             authority.revoke(&self.files)?.into_iter().map(named).collect()
         };
-        let (file, mut lines, mut objects) = (authority.revocations().display().to_string(), Vec::new(), Vec::new());
+        let file = authority.revocations().display().to_string();
+        let mut lines = Vec::new();
+        let mut objects = Vec::new();
         for (subject, serial) in revoked {
             lines.push(format!("revoked {}, serial number {serial}", subject.as_deref().unwrap_or("a certificate")));
             objects.push(json!({ "subject": subject, "serial": serial.to_string() }));
@@ -249,7 +252,8 @@ impl RevokeArgs {
 impl UnrevokeArgs {
     fn run(self, global: &Global, dir: &Path, output: &mut Output) -> anyhow::Result<Exit> {
         let authority = Authority::new(dir, self.ca_key);
-        let (file, serials) = (authority.revocations(), Vec::from_iter(self.serials.iter().map(Serial::to_string)));
+        let file = authority.revocations();
+        let serials = Vec::from_iter(self.serials.iter().map(Serial::to_string));
         let lines = if let Some(data) = &self.data {
             anyhow::ensure!(data.is_dir(), "{} is not a directory; nothing was changed", data.display());
             let lists = RevocationList::read(&file, &[])?;

@@ -23,7 +23,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Freeze => CompatAction::Freeze,
         Command::Unfreeze => CompatAction::Unfreeze,
     };
-    let (client, actor) = (global.connect().await?, global.actor());
+    let client = global.connect().await?;
+    let actor = global.actor();
     let state = change(Settle::Check("compat show".to_owned()), client.compat(action, &actor)).await?;
     show(global.json, output, &state)?;
     Ok(Exit::Done)
@@ -72,7 +73,8 @@ fn show(as_json: bool, output: &mut Output, state: &CompatResponse) -> std::io::
     output.line(&format!("cluster version: {version}"))?;
     output.line(&format!("nodes below {} are refused", format_version(state.high_water.as_ref())))?;
     if let Some(freeze) = &state.freeze {
-        let (version, at) = (format_version(freeze.version.as_ref()), format_time(freeze.at_unix_ms));
+        let version = format_version(freeze.version.as_ref());
+        let at = format_time(freeze.at_unix_ms);
         output.line(&format!("frozen at {version} by {} at {at}", drover_types::escape_controls(&freeze.by, &[])))?;
     }
     let rows = state.nodes.iter().map(|node| {

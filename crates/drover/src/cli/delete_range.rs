@@ -55,7 +55,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     if args.dry_run {
         return dry_run(global, interval, &format!("in {range}"), output).await;
     }
-    let (client, mut progress) = (global.connect().await?, Progress::default());
+    let client = global.connect().await?;
+    let mut progress = Progress::default();
     let started = kv::learn_time(&client).await;
     let result = unless_interrupted(delete(&client, &interval, &mut progress)).await?;
     let Progress { deleted, batches, restore_at, until } = progress;

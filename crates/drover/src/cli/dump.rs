@@ -116,7 +116,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
         return Err(UsageError("--raw applies only to CSV, without --hex".to_owned()).into());
     }
     let query = ScanQuery { at: args.at, ..ScanQuery::new(args.range.interval(global.notation())?) };
-    let (client, actor) = (global.connect().await?, global.actor());
+    let client = global.connect().await?;
+    let actor = global.actor();
     warn_of_refused_prefixes(global, &client, &query.interval).await;
     let name = format!("dump/{:016x}", rand::random::<u64>());
     let hold = match client.set_hold_for(&query.interval, &name, args.at, LEASE, &actor).await {
@@ -148,7 +149,8 @@ async fn warn_of_refused_prefixes(global: &Global, client: &Client, keys: &Inter
     {
         for keyspace in status.keyspaces.iter().filter(|keyspace| keyspace.refuse) {
             if keys.overlaps(&Interval::prefix(keyspace.prefix.clone())) {
-                let (prefix, name) = (global.notation().format(&keyspace.prefix), &keyspace.name);
+                let prefix = global.notation().format(&keyspace.prefix);
+                let name = &keyspace.name;
                 notice(&format!("warning: the dump omits the keys under {prefix}; dump them with --keyspace {name}"));
             }
         }
@@ -168,7 +170,8 @@ async fn export(
     let mut writer = Writer::new(format, global.notation(), file.as_mut().unwrap_or(output));
     writer.spreadsheet = args.spreadsheet;
     let spinner = ProgressBar::new_spinner();
-    let (mut rows, mut read_ts) = (0, args.at);
+    let mut rows = 0;
+    let mut read_ts = args.at;
     while let Some(mut page) = scan.next_page().await.map_err(|error| explain(error, rows))? {
         if args.drop_expiry {
             page.entries.iter_mut().for_each(|row| row.version.expire_at = None);

@@ -79,7 +79,8 @@ fn settle_of(error: &anyhow::Error) -> Option<&Settle> {
 
 /// Builds the failure object that docs/reference/cli.md describes.
 fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
-    let (settle, mut object) = (settle_of(error), json!({}));
+    let settle = settle_of(error);
+    let mut object = json!({});
     if let Some(error) = error.chain().find_map(|cause| cause.downcast_ref::<Error>()) {
         object = without_nulls(json!({
             "reason": error.name(),

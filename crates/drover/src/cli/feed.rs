@@ -62,7 +62,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::List => list(global, output).await?,
         Command::Read(args) => read(global, args, output).await?,
         Command::Drop { name, owner } => {
-            let (client, settle) = (global.connect().await?, Settle::Check("feed list".to_owned()));
+            let client = global.connect().await?;
+            let settle = Settle::Check("feed list".to_owned());
             let dropped = change(settle, client.drop_feed(&name, owner.as_deref(), &global.actor())).await?;
             let text = match (dropped, owner) {
                 (true, _) => format!("dropped {name}"),
@@ -78,7 +79,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 }
 
 async fn list(global: &Global, output: &mut Output) -> anyhow::Result<()> {
-    let (listed, notation) = (global.connect().await?.feeds().await?, global.notation());
+    let listed = global.connect().await?.feeds().await?;
+    let notation = global.notation();
     let range = |info: &FeedInfo| decode_key_range(Some(info.range.clone()?)).ok();
     let feeds = json::Feed::all(&listed).into_iter().zip(listed.feeds.iter().map(range));
     if global.json {
@@ -116,7 +118,8 @@ async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::R
     query = if initial { query.initial() } else { query };
     query = if separate { query.separate() } else { query };
     query = if previous { query.previous() } else { query };
-    let (mut feed, mut waiter) = (client.feed(query).await?, Waiter::default());
+    let mut feed = client.feed(query).await?;
+    let mut waiter = Waiter::default();
     if feed.is_new() {
         notice(&format!("feed {name} is new, and keeps history until it is read or dropped"));
     }

@@ -273,7 +273,8 @@ fn print_groups(
 fn print_digests(as_json: bool, output: &mut Output, comparison: &DigestComparison) -> std::io::Result<()> {
     if as_json {
         let object = |ReplicaDigest { node_id, digest, rows, error }: &ReplicaDigest| {
-            let (digest, error) = (present(hex::encode(digest)), present(error.as_str()));
+            let digest = present(hex::encode(digest));
+            let error = present(error.as_str());
             json!({ "node_id": node_id, "digest": digest, "rows": rows, "error": error })
         };
         let digests = Vec::from_iter(comparison.digests.iter().map(object));

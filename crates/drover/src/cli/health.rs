@@ -53,7 +53,8 @@ pub async fn fetch(client: &Client) -> Result<Report, Error> {
     // Ask for the status first, so that the other requests avoid the nodes that this one found to be down.
     let status = client.status().await?;
     let within = |limit: Duration| client.with_deadline(limit.min(client.deadline()));
-    let (client, direct) = (within(DETAILS_TIMEOUT), &within(SILENT_NODE_TIMEOUT));
+    let client = within(DETAILS_TIMEOUT);
+    let direct = &within(SILENT_NODE_TIMEOUT);
     let silent = status.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| async move {
         direct.node_status(&node.grpc_address).await.ok().filter(|found| found.node_id == node.node_id)
     });

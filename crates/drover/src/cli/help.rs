@@ -24,7 +24,8 @@ const EXAMPLES: &str = include_str!("examples.txt");
 
 /// Adds the overview and the examples to the definition of `drover`.
 pub fn describe(root: Command) -> Command {
-    let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
+    let header = *root.get_styles().get_header();
+    let literal = *root.get_styles().get_literal();
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (task, names) in TASKS {
         template += &format!("\n{header}{task}:{header:#}\n");
@@ -72,12 +73,14 @@ mod tests {
 
     #[test]
     fn every_command_has_an_example_and_one_line_in_its_parents_help() {
-        let (mut pending, mut faults) = (vec![("drover".to_owned(), crate::command())], Vec::new());
+        let mut pending = vec![("drover".to_owned(), crate::command())];
+        let mut faults = Vec::new();
         while let Some((path, command)) = pending.pop() {
             let help = command.clone().term_width(80).render_help().to_string();
             assert!(help.contains(&format!("Examples:\n  {path}")), "{help}");
             for sub in command.get_subcommands().filter(|sub| !sub.is_hide_set()) {
-                let (name, about) = (sub.get_name(), sub.get_about().unwrap().to_string());
+                let name = sub.get_name();
+                let about = sub.get_about().unwrap().to_string();
                 let lists = |line: &&str| line.starts_with(&format!("  {name} ")) && line.ends_with(&about);
                 if help.lines().filter(lists).filter(|line| line.len() <= 80).count() != 1 {
                     faults.push(format!("{path} {name}"));

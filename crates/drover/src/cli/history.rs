@@ -31,14 +31,17 @@ pub struct Args {
 
 pub async fn run(global: &Global, key: Bytes, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let (now, names) = (client.now().await?, KeyNames::fetch(&client).await?);
+    let now = client.now().await?;
+    let names = KeyNames::fetch(&client).await?;
     let may_be_object = args.item.is_some() || (names.is_served() && !args.raw);
     // A Redis key may have an empty name, but a row may not.
     if key.is_empty() && !may_be_object {
         return Err(UsageError("the key is empty; keys have at least 1 byte".to_owned()).into());
     }
     let looks_stored = key.starts_with(&[0]) || names.protocol.decode(&key).is_some();
-    let (is_key, limit, at) = (args.item.is_none(), args.limit, args.at.map_or(now, |at| at.min(now)));
+    let is_key = args.item.is_none();
+    let limit = args.limit;
+    let at = args.at.map_or(now, |at| at.min(now));
     let mut history = History { global, client, key, now, at, limit, printed: 0, output };
     if is_key && (looks_stored || !may_be_object) {
         history.of_row().await?;
@@ -83,7 +86,9 @@ impl History<'_> {
     }
 
     async fn of_row(&mut self) -> anyhow::Result<()> {
-        let (client, key, limit) = (self.client.clone(), self.key.clone(), self.limit);
+        let client = self.client.clone();
+        let key = self.key.clone();
+        let limit = self.limit;
         let mut versions = Versions { client, key, oldest: Timestamp::from_raw(1), newest: Some(self.at), limit };
         while self.left() > 0
             && let Some(page) = versions.next_page().await?
@@ -94,7 +99,9 @@ impl History<'_> {
     }
 
     async fn of_object(&mut self, item: Option<Bytes>) -> anyhow::Result<()> {
-        let (keyspace, name, item) = (self.client.keyspace_name().into(), self.key.clone(), item.unwrap_or_default());
+        let keyspace = self.client.keyspace_name().into();
+        let name = self.key.clone();
+        let item = item.unwrap_or_default();
         let mut request = ObjectHistoryRequest { keyspace, name, item, at: self.at.raw(), limit: 0 };
         while self.left() > 0 && request.at != 0 {
             request.limit = self.left().min(100) as u32;
@@ -112,7 +119,8 @@ impl History<'_> {
 
     fn print(&mut self, version: &Change, object: Option<&Object>) -> std::io::Result<()> {
         self.printed += 1;
-        let (Change { key, commit_ts, value, expire_at, .. }, notation) = (version, self.global.notation());
+        let Change { key, commit_ts, value, expire_at, .. } = version;
+        let notation = self.global.notation();
         let is_deleted = value.is_none() && object.is_none();
         if self.global.json {
             let mut fields = object.map(objects::json).unwrap_or_default();
@@ -174,7 +182,8 @@ impl Versions {
 
     /// Bisects, because the bound differs between ranges, and a user who may only read the key cannot ask for it.
     async fn oldest_readable(&self) -> Result<Timestamp, Error> {
-        let (mut refused, mut readable) = (self.oldest.raw(), self.client.now().await?.raw());
+        let mut refused = self.oldest.raw();
+        let mut readable = self.client.now().await?.raw();
         while refused + 1 < readable {
             let middle = refused.midpoint(readable);
             match self.client.count(Interval::point(self.key.clone()), Some(Timestamp::from_raw(middle))).await {

@@ -37,14 +37,15 @@ pub enum Command {
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
-    let (client, actor) = (global.connect().await?, global.actor());
+    let client = global.connect().await?;
+    let actor = global.actor();
     let settle = Settle::Check("hold list".to_owned());
     match command {
         Command::Set { name, lease, at, keyspaces } => {
             let old = client.holds().await?.holds.into_iter().find(|hold| hold.name == name);
             let keyspaces = old.as_ref().filter(|_| keyspaces.is_empty()).map_or(&keyspaces, |old| &old.keyspaces);
-            let (keyspaces, at) =
-                (Vec::from_iter(keyspaces.iter().map(String::as_str)), at.or(old.as_ref().map(|old| old.at)));
+            let keyspaces = Vec::from_iter(keyspaces.iter().map(String::as_str));
+            let at = at.or(old.as_ref().map(|old| old.at));
             let hold = change(settle, client.set_hold_in(&keyspaces, &name, at, lease, &actor)).await?;
             let scope = if keyspaces.is_empty() { String::new() } else { format!(" in {}", covered(&hold)) };
             let text = format!("{name} holds {} until {}{scope}", hold.at, time_of(hold.expires_at));
@@ -78,6 +79,7 @@ fn covered(hold: &Hold) -> String {
 }
 
 fn to_json(hold: &Hold) -> Value {
-    let (at, expires_at) = (hold.at.to_string(), hold.expires_at.to_string());
+    let at = hold.at.to_string();
+    let expires_at = hold.expires_at.to_string();
     json!({ "name": hold.name, "at": at, "expires_at": expires_at, "actor": hold.actor, "keyspaces": hold.keyspaces })
 }

@@ -318,7 +318,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Watch(args) => watch::run(global, args, output).await,
         Command::Settle(args) => {
             let key = notation.parse_key(&args.key)?;
-            let (client, idempotency) = (global.connect().await?, args.idempotency());
+            let client = global.connect().await?;
+            let idempotency = args.idempotency();
             let settled = change(Settle::Again, client.settle(key, &idempotency)).await?;
             print_settled(global, output, settled)
         }
@@ -428,8 +429,8 @@ async fn scan(global: &Global, range: &RangeArgs, args: &ScanOptions, output: &m
     let client = global.connect().await?;
     let mut scan = client.scan(query);
     // On a terminal, the rows themselves show progress.
-    let (spinner, mut rows) =
-        (if std::io::stdout().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new_spinner() }, 0);
+    let spinner = if std::io::stdout().is_terminal() { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
+    let mut rows = 0;
     while let Some(page) = scan.next_page().await? {
         rows += page.entries.len();
         spinner.set_message(format!("{rows} rows"));

@@ -71,7 +71,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             let warnings = if undo { Vec::new() } else { super::health::decommission_warnings(&client, node).await };
             change(check_advice(), client.decommission_node(node, !undo, &global.actor())).await?;
             warnings.iter().for_each(|warning| super::notice(warning));
-            let (leaving, waits) = (no_wait && !undo, !no_wait && !undo);
+            let leaving = no_wait && !undo;
+            let waits = !no_wait && !undo;
             let removed = waits && wait_for_removal(&client, node).await?;
             match global.json {
                 true => output.json(&json!({ "node": node.0, "decommissioning": leaving, "removed": removed }))?,

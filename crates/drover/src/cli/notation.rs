@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn every_at_option_accepts_rfc_3339() {
-        let (mut pending, mut found) = (vec![crate::command()], 0);
+        let mut pending = vec![crate::command()];
+        let mut found = 0;
         while let Some(command) = pending.pop() {
             for at in command.get_arguments().filter(|arg| arg.get_long() == Some("at")) {
                 let alone =

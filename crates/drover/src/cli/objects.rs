@@ -49,16 +49,19 @@ pub fn parse_item(text: &str) -> Result<Bytes, &'static str> {
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
     let (Command::List { options, .. } | Command::Show { options, .. }) = &command;
-    let (at, limit) = (options.at.map_or(0, |at| at.raw().max(1)), options.limit.unwrap_or(u64::MAX));
+    let at = options.at.map_or(0, |at| at.raw().max(1));
+    let limit = options.limit.unwrap_or(u64::MAX);
     let keyspace = global.keyspace.clone().unwrap_or_default();
     match command {
         Command::List { range, .. } => {
             let names = range.interval(global.notation())?;
-            let (start, end) = (names.start().clone(), names.end().as_key().cloned().unwrap_or_default());
+            let start = names.start().clone();
+            let end = names.end().as_key().cloned().unwrap_or_default();
             list(global, v1::ListObjectsRequest { keyspace, start, end, at, ..Default::default() }, limit, output).await
         }
         Command::Show { name, item, .. } => {
-            let (name, item) = (global.notation().parse(&name)?, item.unwrap_or_default());
+            let name = global.notation().parse(&name)?;
+            let item = item.unwrap_or_default();
             show(global, v1::ReadObjectRequest { keyspace, name, item, at, ..Default::default() }, limit, output).await
         }
     }
@@ -76,7 +79,9 @@ async fn list(
         let page = client.list_objects(&request).await?;
         page.objects.iter().try_for_each(|object| print_object(global, object, output))?;
         output.flush()?;
-        (request.at, request.cursor, left) = (page.at, page.cursor, left.saturating_sub(page.objects.len() as u64));
+        request.at = page.at;
+        request.cursor = page.cursor;
+        left = left.saturating_sub(page.objects.len() as u64);
         if left == 0 || request.cursor.is_empty() {
             return Ok(Exit::Done);
         }
@@ -89,7 +94,8 @@ async fn show(
     mut left: u64,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let (client, notation) = (global.connect_cluster().await?, global.notation());
+    let client = global.connect_cluster().await?;
+    let notation = global.notation();
     loop {
         request.limit = left.min(PAGE) as u32;
         let page = client.read_object(&request).await?;
@@ -110,7 +116,9 @@ async fn show(
                 output.line(&format!("{key}\t{value}{}", attributes_text(&entry.attributes)))?;
             }
         }
-        (request.at, request.cursor, left) = (page.at, page.cursor, left.saturating_sub(page.entries.len() as u64));
+        request.at = page.at;
+        request.cursor = page.cursor;
+        left = left.saturating_sub(page.entries.len() as u64);
         if left == 0 || request.cursor.is_empty() {
             return Ok(Exit::Done);
         }
@@ -161,8 +169,11 @@ pub async fn history(client: &Client, request: &v1::ObjectHistoryRequest) -> Res
     for version in page.versions.iter_mut().filter(|_| request.item.is_empty()) {
         let length = version.object.as_ref().and_then(|object| object.length);
         let Some(value) = version.value.as_mut().filter(|start| Some(start.len() as u64) < length) else { continue };
-        let (keyspace, name, at) = (request.keyspace.clone(), request.name.clone(), version.commit_ts.max(page.oldest));
-        let (mut read, mut whole) = (v1::ReadObjectRequest { keyspace, name, at, ..Default::default() }, Vec::new());
+        let keyspace = request.keyspace.clone();
+        let name = request.name.clone();
+        let at = version.commit_ts.max(page.oldest);
+        let mut read = v1::ReadObjectRequest { keyspace, name, at, ..Default::default() };
+        let mut whole = Vec::new();
         *value = loop {
             let parts = client.read_object(&read).await?;
             parts.entries.iter().for_each(|part| whole.extend_from_slice(&part.value));

@@ -141,7 +141,8 @@ pub enum Selection {
 
 impl Keys {
     pub fn select(self, quoting: Quoting) -> Selection {
-        let (key, end) = (quoting.text(self.key), self.range_end.map(|end| quoting.text(end)));
+        let key = quoting.text(self.key);
+        let end = self.range_end.map(|end| quoting.text(end));
         if self.prefix {
             Selection::Range(RangeArgs { prefix: Some(key), ..RangeArgs::default() })
         } else if self.from_key || end.is_some() {

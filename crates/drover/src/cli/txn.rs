@@ -272,7 +272,8 @@ fn print(global: &Global, output: &mut Output, key: &[u8], value: Option<&Bytes>
 }
 
 async fn list(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    let ((found, names), notation) = (prepared(&global.connect().await?).await?, global.notation());
+    let (found, names) = prepared(&global.connect().await?).await?;
+    let notation = global.notation();
     if global.json {
         found.transactions.iter().try_for_each(|txn| output.json(&prepared_json(notation, &names, txn)))?;
     } else {
@@ -287,7 +288,9 @@ pub type KeyspaceNames = std::collections::BTreeMap<TxnId, String>;
 
 /// Fetches all transactions that hold locks, merged into one page.
 pub async fn prepared(client: &Client) -> Result<(PreparedPage, KeyspaceNames), Error> {
-    let (mut found, mut names, known) = (PreparedPage::default(), KeyspaceNames::new(), client.cached_keyspaces());
+    let mut found = PreparedPage::default();
+    let mut names = KeyspaceNames::new();
+    let known = client.cached_keyspaces();
     let name = |id: u32| known.iter().find(|one| one.id == id).map_or_else(|| id.to_string(), |one| one.name.clone());
     loop {
         let (page, keyspaces) = client.prepared_transactions_with_keyspaces(found.cursor.take()).await?;

@@ -82,7 +82,8 @@ async fn run<T>(
     key: &Bytes,
     update: impl AsyncFnOnce(&Client, &mut dyn FnMut(&WriteId)) -> Result<T, Error>,
 ) -> anyhow::Result<T> {
-    let (client, mut last) = (global.connect().await?, None);
+    let client = global.connect().await?;
+    let mut last = None;
     let (in_flight, mut signals) = InFlight::listen()?;
     let mut note = |id: &WriteId| {
         last = Some(id.clone());

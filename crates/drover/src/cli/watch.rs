@@ -110,7 +110,8 @@ pub async fn run(global: &Global, Args { key, range, options }: Args, output: &m
     let client = global.connect().await?;
     let names = KeyNames::fetch(&client).await?;
     let mut watch = client.watch(options.query(names.protocol.rows(&keys))).await?;
-    let (start, until) = (watch.start_ts(), options.until.unwrap_or(Timestamp::MAX));
+    let start = watch.start_ts();
+    let until = options.until.unwrap_or(Timestamp::MAX);
     if until < start {
         let message = format!("--until is before the cluster time {start}; nothing was changed; pass --after too");
         return Err(Error::definite(Reason::InvalidArgument, message).into());

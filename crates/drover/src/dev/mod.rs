@@ -170,7 +170,8 @@ fn launch_server(node: &NodeSpec) -> anyhow::Result<Command> {
 /// Writes `cluster.json`, and prints it the `first` time.
 fn write_record(path: &Path, plan: &Plan, nodes: &[NodeProcess], first: bool) -> anyhow::Result<()> {
     let node = |process: &NodeProcess| {
-        let (NodeSpec { id, grpc, admin, config, log, ports, .. }, pid) = (&process.spec, process.pid());
+        let NodeSpec { id, grpc, admin, config, log, ports, .. } = &process.spec;
+        let pid = process.pid();
         let mut object = json!({ "id": id, "grpc": grpc, "admin": admin, "pid": pid, "config": config, "log": log });
         for port in PORTS {
             let found = ports.iter().find(|(open, _)| open.name == port.name);
@@ -210,12 +211,14 @@ mod tests {
     #[test]
     fn a_cluster_checks_its_certificate_and_keeps_tls_across_restarts() {
         let temp = tempfile::tempdir().unwrap();
-        let (certs, hour) = (temp.path().join("certs"), valid_for(std::time::Duration::from_secs(3_600)));
+        let certs = temp.path().join("certs");
+        let hour = valid_for(std::time::Duration::from_secs(3_600));
         let ca = Authority::new(&certs, None);
         ca.create(hour).unwrap();
         let id = "05".repeat(16);
         let plan = format!(r#"{{"cluster_id":"{id}","nodes":1,"data_groups":1,"base_port":7400,"split_at":[]}}"#);
-        let (plan, mut created) = (serde_json::from_str::<Plan>(&plan).unwrap(), CreatedPaths::default());
+        let plan = serde_json::from_str::<Plan>(&plan).unwrap();
+        let mut created = CreatedPaths::default();
         let mut prepare = |name: &str, flag: Option<&Path>| {
             ca.issue(&Holder::node(&[name.to_owned()]).unwrap(), hour, Existing::Replace).unwrap();
             prepare_nodes(temp.path(), &plan, &ProtocolPorts::default(), None, flag, &mut created)

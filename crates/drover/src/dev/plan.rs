@@ -75,14 +75,17 @@ impl Plan {
     /// are zero or too large.
     fn parse(text: &[u8]) -> anyhow::Result<Self> {
         let Self { cluster_id, nodes, data_groups, base_port, split_at } = serde_json::from_slice(text)?;
-        let (nodes, data_groups, base_port) = (Some(nodes), Some(data_groups), Some(base_port));
+        let nodes = Some(nodes);
+        let data_groups = Some(data_groups);
+        let base_port = Some(base_port);
         let plan = Self::new(cluster_id, &PlanArgs { nodes, data_groups, base_port, split_at: Some(split_at) });
         // A bad file is not a usage error.
         plan.map_err(|wrong| anyhow::Error::msg(wrong.0))
     }
 
     fn new(cluster_id: ClusterId, args: &PlanArgs) -> Result<Self, UsageError> {
-        let (nodes, data_groups) = (args.nodes.unwrap_or(3), args.data_groups.unwrap_or(3));
+        let nodes = args.nodes.unwrap_or(3);
+        let data_groups = args.data_groups.unwrap_or(3);
         let base_port = args.base_port.unwrap_or(7400);
         if !NODES.contains(&nodes) || !DATA_GROUPS.contains(&data_groups) || base_port == 0 {
             let why = format!("invalid cluster: {nodes} nodes, {data_groups} data groups, base port {base_port}");
@@ -162,7 +165,8 @@ impl Plan {
 
     /// A node's address for another protocol, if `flag` gives node 1 `first_port`.
     pub fn protocol_address(&self, flag: &str, first_port: u16, id: NodeId) -> Result<String, UsageError> {
-        let (port, base) = (u64::from(first_port) + id.0 - 1, u64::from(self.base_port));
+        let port = u64::from(first_port) + id.0 - 1;
+        let base = u64::from(self.base_port);
         if !(1..1 << 16).contains(&port) || (base..base + 2 * self.nodes).contains(&port) {
             return Err(UsageError(format!("{flag} {first_port}: node {id} cannot use port {port}; choose another")));
         }
@@ -271,7 +275,8 @@ mod tests {
             let owners: Vec<u64> = bootstrap.assigned_routes().iter().map(|route| route.group.0).collect();
             assert_eq!(owners, (2..=groups + 1).collect::<Vec<_>>(), "group 1 owns nothing, each other one route");
             let held = |id| bootstrap.groups.iter().filter(|group| group.replicas.contains(&id)).count();
-            let (least, most) = (plan.node_ids().map(held).min().unwrap(), plan.node_ids().map(held).max().unwrap());
+            let least = plan.node_ids().map(held).min().unwrap();
+            let most = plan.node_ids().map(held).max().unwrap();
             assert!(most - least <= 2, "{least} to {most} replicas");
         }
     }

@@ -16,7 +16,8 @@ impl ProtocolPorts {
     pub fn settings(&self, plan: &Plan, id: NodeId) -> Result<Vec<(&'static str, String)>, UsageError> {
         let mut settings = Vec::new();
         for (index, &(port, first)) in self.0.iter().enumerate() {
-            let (flag, nodes) = (format!("--{}", port.name), plan.nodes);
+            let flag = format!("--{}", port.name);
+            let nodes = plan.nodes;
             if let Some((other, _)) = self.0[..index].iter().find(|(_, other)| u64::from(other.abs_diff(first)) < nodes)
             {
                 let other = other.name;

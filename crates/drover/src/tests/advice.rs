@@ -29,7 +29,8 @@ struct Entry<'a> {
 impl<'a> Entry<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let (head, fragment) = line.split_once(": ").unwrap_or((line, ""));
-        let (kind, file) = (head.split(' ').next()?, head.rsplit(' ').next()?);
+        let kind = head.split(' ').next()?;
+        let file = head.rsplit(' ').next()?;
         [">", "test", "rare", "name"].contains(&kind).then_some(Self { kind, file, fragment })
     }
 
@@ -86,9 +87,10 @@ fn parse(root: &mut clap::Command, words: &[&str], may_lack_arguments: bool) -> 
 #[test]
 fn every_command_in_a_message_parses_and_a_test_follows_it() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let (table, mut root) = (std::fs::read_to_string(workspace.join(TABLE)).unwrap(), crate::command());
-    let (entries, messages) =
-        (Vec::from_iter(table.lines().filter_map(Entry::parse)), literals::all(&workspace.join("crates")));
+    let table = std::fs::read_to_string(workspace.join(TABLE)).unwrap();
+    let mut root = crate::command();
+    let entries = Vec::from_iter(table.lines().filter_map(Entry::parse));
+    let messages = literals::all(&workspace.join("crates"));
     let mut faults = Vec::new();
     for (file, message) in &messages {
         if BACKUPS.iter().any(|directory| file.starts_with(directory))

@@ -7,7 +7,8 @@ pub fn all(crates: &Path) -> Vec<(String, String)> {
     let children = |directory: &Path| directory.read_dir().unwrap().map(|entry| entry.unwrap().path());
     let in_layers = children(crates).flat_map(|layer| children(&layer));
     let sources = children(crates).chain(in_layers).map(|one| one.join("src")).filter(|source| source.is_dir());
-    let (mut pending, mut found) = (Vec::from_iter(sources), Vec::new());
+    let mut pending = Vec::from_iter(sources);
+    let mut found = Vec::new();
     while let Some(path) = pending.pop() {
         if path.file_stem().unwrap().to_str().unwrap().ends_with("tests") {
             continue;
@@ -50,7 +51,8 @@ fn of(mut source: &str) -> Vec<String> {
 
 /// Splits `source` after the closing quote.
 fn escaped(source: &str) -> (String, &str) {
-    let (mut literal, mut chars) = (String::new(), source.chars());
+    let mut literal = String::new();
+    let mut chars = source.chars();
     loop {
         match chars.next().expect("a literal ends") {
             '"' => return (literal, chars.as_str()),

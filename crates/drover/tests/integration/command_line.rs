@@ -100,7 +100,8 @@ fn a_failed_compare_and_set_shows_the_current_value() {
 
 #[test]
 fn a_dump_loads_into_another_cluster_and_verifies_there() {
-    let (from, to) = (Memory::start(), Memory::start());
+    let from = Memory::start();
+    let to = Memory::start();
     let temp = tempfile::tempdir().unwrap();
     let all: [(&str, &[&str]); 5] =
         [("tsv", &[]), ("csv", &[]), ("jsonl", &[]), ("tab", &["--hex"]), ("csv", &["--hex"])];
@@ -110,7 +111,8 @@ fn a_dump_loads_into_another_cluster_and_verifies_there() {
         let path = temp.path().join(format!("rows{round}.{extension}"));
         let path = path.to_str().unwrap();
         for i in 0..30 {
-            let (key, value) = (format!("{prefix}\\x00{i:02}"), format!("tab\\t{i}\\xff"));
+            let key = format!("{prefix}\\x00{i:02}");
+            let value = format!("tab\\t{i}\\xff");
             assert_eq!(code(&run(from, &["kv", "put", &key, &value])), 0);
         }
         let range = if flags.is_empty() { &prefix } else { &prefix_hex };

@@ -59,7 +59,8 @@ fn a_port_in_use_is_reported_before_any_node_starts() {
     let data = temp.path().join("data");
     let ports = Port::take_consecutive(6).unwrap();
     // The health port of node 2.
-    let (listener, port) = (TcpListener::bind(ports[3].address()).unwrap(), ports[3].number());
+    let listener = TcpListener::bind(ports[3].address()).unwrap();
+    let port = ports[3].number();
     let base = ports[0].number().to_string();
     let (code, stderr) = refused(dev(&data, &["--base-port", &base]));
     assert_eq!(code, 5, "{stderr}");

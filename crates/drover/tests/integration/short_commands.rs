@@ -75,7 +75,8 @@ fn the_shell_runs_other_commands_and_applies_flags_to_one_line() {
 
 #[test]
 fn scripts_keep_json_exactly_and_warn_if_it_is_invalid() {
-    let (server, json) = (Memory::start(), r#"{"a": "it's \"\u00e9\"\n"}"#);
+    let server = Memory::start();
+    let json = r#"{"a": "it's \"\u00e9\"\n"}"#;
     let script = format!("\u{feff}PUT k {json}\r\nBEGIN\r\nput k other\r\nrollback\r\n");
     let put = run_with_input(server, &["shell"], script.as_bytes());
     assert_eq!((code(&put), err(&put), &*ok(server, "get k")), (0, "", json));
@@ -133,7 +134,8 @@ fn habits_from_other_tools_get_advice() {
 
 #[test]
 fn the_program_describes_itself() {
-    let (server, dir) = (Memory::start(), tempfile::tempdir().unwrap());
+    let server = Memory::start();
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(ok(server, "version"), ok(server, "--version"));
     for shell in ["bash", "zsh", "fish"] {
         assert!(ok(server, &format!("completion {shell}")).contains("transfer-leader"), "{shell}");

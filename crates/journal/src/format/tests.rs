@@ -12,8 +12,11 @@ const ROLLUP: &[u8] = include_bytes!("golden/rollup-1.json").trim_ascii_end();
 const NAME: SegmentName = SegmentName { millis: 1_700_000_000_000, writer: WriterId(0xabc), seq: 1 };
 
 fn every_op() -> Segment {
-    let (scalar, int, set) = (Scalar::<f64>::new("scalar"), Int::new("int"), Set::<Value>::new("set"));
-    let (ints, map) = (IntMap::<String>::new("ints"), Map::<u64, ()>::new("map"));
+    let scalar = Scalar::<f64>::new("scalar");
+    let int = Int::new("int");
+    let set = Set::<Value>::new("set");
+    let ints = IntMap::<String>::new("ints");
+    let map = Map::<u64, ()>::new("map");
     let ops = [
         vec![scalar.delete(), scalar.set(&0.1)],
         vec![int.set(1 << 53), int.add(1), int.mul(-2), int.div(2)],

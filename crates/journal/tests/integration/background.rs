@@ -56,7 +56,8 @@ async fn dropping_the_last_handle_stops_the_tasks() {
 #[tokio::test]
 #[ignore = "deep tier"]
 async fn a_backlog_that_takes_longer_than_the_timeout_is_read_and_compacted() {
-    let (site, timeout) = (Site::memory(), Duration::from_secs(5));
+    let site = Site::memory();
+    let timeout = Duration::from_secs(5);
     let (writer, _) = site.open().await;
     for _ in 0..100 {
         add(&writer, 1).await;

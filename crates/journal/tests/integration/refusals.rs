@@ -51,8 +51,10 @@ async fn one_bad_op_refuses_its_whole_batch() {
 
 #[tokio::test]
 async fn the_deepest_value_survives_a_rollup() {
-    let (site, deep) = (Site::memory(), Scalar::<Value>::new("deep"));
-    let ((journal, _), value) = (site.open().await, (0..127).fold(json!(1), |inner, _| json!([inner])));
+    let site = Site::memory();
+    let deep = Scalar::<Value>::new("deep");
+    let (journal, _) = site.open().await;
+    let value = (0..127).fold(json!(1), |inner, _| json!([inner]));
     journal.apply(deep.set(&value)).await.unwrap();
     assert_eq!(site.open().await.0.compact().await.unwrap(), 1);
     assert_eq!(deep.get(&site.read().await.unwrap()).unwrap(), Some(value));

@@ -226,7 +226,8 @@ impl<'a, 'i> Fields<'a, 'i> {
     /// Reads a range bound, either from `name` as escaped text or from `<name>_hex` as hexadecimal digits.
     fn bound(&mut self, name: &str) -> Option<Option<Bytes>> {
         let hex_name = format!("{name}_hex");
-        let (text, digits) = (self.optional::<EscapedKey>(name), self.optional::<HexKey>(&hex_name));
+        let text = self.optional::<EscapedKey>(name);
+        let digits = self.optional::<HexKey>(&hex_name);
         match (text?, digits?) {
             (Some(_), Some(_)) => {
                 let message = format!("{name} and {hex_name} are both set; set only one");
@@ -252,7 +253,9 @@ trait Item: Sized {
 impl Item for BootstrapNode {
     fn read(item: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>> {
         let mut fields = Fields::open(item, &["id", "grpc", "admin"])?;
-        let (id, grpc, admin) = (fields.required("id"), fields.required("grpc"), fields.required("admin"));
+        let id = fields.required("id");
+        let grpc = fields.required("grpc");
+        let admin = fields.required("admin");
         fields.close((|| Some(Self { id: id?, grpc: grpc?, admin: admin? }))())
     }
 }
@@ -260,7 +263,8 @@ impl Item for BootstrapNode {
 impl Item for BootstrapGroup {
     fn read(item: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>> {
         let mut fields = Fields::open(item, &["id", "replicas"])?;
-        let (id, replicas) = (fields.required("id"), fields.required("replicas"));
+        let id = fields.required("id");
+        let replicas = fields.required("replicas");
         fields.close((|| Some(Self { id: id?, replicas: replicas? }))())
     }
 }
@@ -268,7 +272,9 @@ impl Item for BootstrapGroup {
 impl Item for RouteSpec {
     fn read(item: &Spanned<DeValue<'_>>) -> Result<Self, Vec<BadValue>> {
         let mut fields = Fields::open(item, &["start", "start_hex", "end", "end_hex", "group"])?;
-        let (start, end, group) = (fields.bound("start"), fields.bound("end"), fields.required("group"));
+        let start = fields.bound("start");
+        let end = fields.bound("end");
+        let group = fields.required("group");
         if start == Some(None) {
             fields.report_missing("start", "is missing; use '' for the first route");
         }
@@ -310,7 +316,8 @@ impl<T: Item> SettingValue for Vec<T> {
             let message = format!("expected a list, found {}", value.as_ref().type_str());
             return Err(vec![BadValue::new(value.span(), message)]);
         };
-        let (mut read, mut bad) = (Vec::new(), Vec::new());
+        let mut read = Vec::new();
+        let mut bad = Vec::new();
         for (i, item) in items.iter().enumerate() {
             match T::read(item) {
                 Ok(item) => read.push(item),

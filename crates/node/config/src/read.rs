@@ -87,7 +87,8 @@ impl<'i> Reader<'i> {
                 Some(setting) => self.set_raw(setting.path, Origin::LastStart, Raw::Text(text.to_owned())),
                 None => {
                     let message = "this release has no such setting; give all settings, with --listen or --config";
-                    let (field, message) = (path.to_owned(), message.to_owned());
+                    let field = path.to_owned();
+                    let message = message.to_owned();
                     self.problems.push(Problem { field, origin: Origin::LastStart, message });
                 }
             }
@@ -405,7 +406,8 @@ pub(super) fn unit(n: u64, kind: Kind) -> String {
 /// Formats the allowed range of a setting.
 pub(super) fn range_text(setting: &Setting) -> String {
     let Some(range) = &setting.range else { return String::new() };
-    let (low, high) = (unit(*range.start(), setting.kind), unit(*range.end(), setting.kind));
+    let low = unit(*range.start(), setting.kind);
+    let high = unit(*range.end(), setting.kind);
     match *range.end() {
         n if n >= u64::MAX / 2 => format!("at least {low}"),
         _ => format!("{low} to {high}"),

@@ -85,12 +85,14 @@ fn keyspaces(config: &Config, reader: &mut Reader<'_>) {
 
 /// Whether a listener on `bound` also takes its port on `other`. The IPv6 wildcard includes IPv4.
 fn covers(bound: IpAddr, other: IpAddr) -> bool {
-    let (bound, other) = (bound.to_canonical(), other.to_canonical());
+    let bound = bound.to_canonical();
+    let other = other.to_canonical();
     bound == other || (bound.is_unspecified() && (bound.is_ipv6() || other.is_ipv4()))
 }
 
 fn elections(Config { raft, .. }: &Config, reader: &mut Reader<'_>) {
-    let (min, margin) = (("raft.election_min_ms", raft.election_min), ("raft.lease_margin_ms", raft.lease_margin));
+    let min = ("raft.election_min_ms", raft.election_min);
+    let margin = ("raft.lease_margin_ms", raft.lease_margin);
     let max = ("raft.election_max_ms", raft.election_max);
     let two_heartbeats = ("twice raft.heartbeat_ms", raft.heartbeat * 2);
     let last_renewal =
@@ -101,7 +103,9 @@ fn elections(Config { raft, .. }: &Config, reader: &mut Reader<'_>) {
 }
 
 fn batches(Config { limits, raft, storage, .. }: &Config, reader: &mut Reader<'_>) {
-    let (key, value, batch) = (limits.key_bytes, limits.value_bytes, limits.batch_bytes);
+    let key = limits.key_bytes;
+    let value = limits.value_bytes;
+    let batch = limits.batch_bytes;
     if batch.0 < key.0 + value.0 {
         let why = "the largest value could not be written";
         let message = format!("{batch} is below limits.key_bytes plus limits.value_bytes ({key} + {value}): {why}");
@@ -120,7 +124,8 @@ fn storage(Config { node, raft, storage, .. }: &Config, reader: &mut Reader<'_>)
     // `Config::fit` sizes the unset one of the cache and the write buffers to suit the other.
     let is_fitted = node.memory.is_some()
         && !(reader.is_given("storage.block_cache_bytes") && reader.is_given("storage.write_buffer_bytes"));
-    let (buffers, cache) = (storage.write_buffer_bytes, storage.block_cache_bytes);
+    let buffers = storage.write_buffer_bytes;
+    let cache = storage.block_cache_bytes;
     if !is_fitted && buffers.0 > cache.0 / 2 {
         let message = format!(
             "{buffers} is more than half of storage.block_cache_bytes ({cache}), which includes it: too little cache \
@@ -128,13 +133,15 @@ fn storage(Config { node, raft, storage, .. }: &Config, reader: &mut Reader<'_>)
         );
         reader.refuse_constraint("storage.write_buffer_bytes", &["storage.block_cache_bytes", "node.memory"], message);
     }
-    let (log, file) = (storage.raftlog_max_bytes, storage.raftlog_file_bytes);
+    let log = storage.raftlog_max_bytes;
+    let file = storage.raftlog_file_bytes;
     if log.0 / 2 < file.0 {
         let message =
             format!("{log} is below two files of storage.raftlog_file_bytes ({file}): no file could be reclaimed");
         reader.refuse_constraint("storage.raftlog_max_bytes", &["storage.raftlog_file_bytes"], message);
     }
-    let (purge, snapshot) = (raft.purge_batch_entries, raft.snapshot_entries);
+    let purge = raft.purge_batch_entries;
+    let snapshot = raft.snapshot_entries;
     if purge > snapshot {
         let message = format!("{purge} is above raft.snapshot_entries ({snapshot}): the log would never be purged");
         reader.refuse_constraint("raft.purge_batch_entries", &["raft.snapshot_entries"], message);
@@ -159,7 +166,8 @@ fn windows(Config { server, .. }: &Config, reader: &mut Reader<'_>) {
 type Named<T> = (&'static str, T);
 
 fn at_least_setting<T: Ord + Display>(reader: &mut Reader<'_>, setting: Named<T>, bound: Named<T>, why: &str) {
-    let ((path, value), (other, least)) = (setting, bound);
+    let (path, value) = setting;
+    let (other, least) = bound;
     if value < least {
         reader.refuse_constraint(path, &[other], format!("{value} is below {other} ({least}): {why}"));
     }
@@ -167,7 +175,8 @@ fn at_least_setting<T: Ord + Display>(reader: &mut Reader<'_>, setting: Named<T>
 
 /// The S3 port's rows and transactions have fixed sizes.
 fn s3(config: &Config, reader: &mut Reader<'_>) {
-    let (limits, txn) = (&config.limits, &config.txn);
+    let limits = &config.limits;
+    let txn = &config.txn;
     for (setting, holds, least) in [
         ("limits.key_bytes", limits.key_bytes.0 >= 3 << 10, "3KiB for an upload to the longest key"),
         ("limits.value_bytes", limits.value_bytes.0 >= 512 << 10, "512KiB for a chunk of an object"),
@@ -209,7 +218,8 @@ fn below(reader: &mut Reader<'_>, setting: Named<Duration>, bound: Bound, why: &
 }
 
 fn refuse(reader: &mut Reader<'_>, setting: Named<Duration>, how: &str, bound: Bound, why: &str) {
-    let (text, (words, value)) = (humantime::format_duration, bound);
+    let text = humantime::format_duration;
+    let (words, value) = bound;
     let settings: Vec<_> = words.split(' ').filter(|word| word.contains('.')).collect();
     let message = format!("{} is {how} {words} ({}): {why}", text(setting.1), text(value));
     reader.refuse_constraint(setting.0, &settings, message);

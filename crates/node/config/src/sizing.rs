@@ -164,7 +164,8 @@ impl Config {
         let Some(memory) = machine.share(node.memory, 1) else { return };
         let extra = memory.saturating_sub(BASE_BYTES);
 
-        let (cache, buffers) = (&mut storage.block_cache_bytes.0, &mut storage.write_buffer_bytes.0);
+        let cache = &mut storage.block_cache_bytes.0;
+        let buffers = &mut storage.write_buffer_bytes.0;
         let least =
             if explicit.is_unset("storage.write_buffer_bytes", *buffers) { 0 } else { (*buffers).saturating_mul(2) };
         explicit.derive("storage.block_cache_bytes", cache, |default| (default.min(memory / 8) + extra / 4).max(least));

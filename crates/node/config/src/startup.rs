@@ -179,7 +179,8 @@ fn next_port(path: &'static str, port: u16, reader: &mut Reader<'_>) -> Option<u
 
 /// Ensures that the node has addresses to register, which must differ from those of all other nodes.
 fn check_advertised(config: &mut Config, reader: &mut Reader<'_>) {
-    let (grpc, node) = (config.advertised_grpc(), &mut config.node);
+    let grpc = config.advertised_grpc();
+    let node = &mut config.node;
     for (path, listen) in [(LISTEN, node.grpc_listen), (ADMIN_LISTEN, node.admin_listen)] {
         if listen.port() == 0 {
             reader.refuse(path, "other nodes cannot connect to port 0; choose a port");
@@ -219,8 +220,8 @@ mod tests {
             (SHORT_FLAGS.iter().find(|flag| flag.name == name).unwrap(), value.to_owned())
         });
         let flags = long.iter().map(|&(path, text)| (path, text.to_owned())).collect();
-        let (file, sources) =
-            (file.map(|text| (Path::new("node.toml"), text)), Sources { flags, ..Sources::default() });
+        let file = file.map(|text| (Path::new("node.toml"), text));
+        let sources = Sources { flags, ..Sources::default() };
         Startup::from_text(file, &sources, &short.collect::<Vec<_>>(), |_| last.clone())
     }
 
@@ -313,7 +314,8 @@ mod tests {
 
     #[test]
     fn a_configuration_with_ids_loads_unchanged() {
-        let (text, sources) = (render::example(), Sources::default());
+        let text = render::example();
+        let sources = Sources::default();
         let file = Some((Path::new("node.toml"), text.as_str()));
         let Startup::WithIds(config) = Startup::from_text(file, &sources, &[], |_| panic!("it is complete")).unwrap()
         else {

@@ -57,7 +57,8 @@ fn flags_override_variables_and_variables_override_the_file() {
     let from_example = parse(&example, &[], &[]).unwrap();
     for setting in all().filter(|setting| setting.kind != Kind::List) {
         let (section, field) = setting.section_and_field();
-        let (variable, flag) = (setting.variable(), setting.flag());
+        let variable = setting.variable();
+        let flag = setting.flag();
         // The origin of the error shows which source won. Empty text is invalid for every setting.
         let header = format!("[{section}]\n");
         let file = without(&example, section, field).replacen(&header, &format!("{header}{field} = 0.5\n"), 1);
@@ -313,7 +314,8 @@ fn invalid_migration_settings_are_refused_with_line_and_field() {
         let file = example.replacen("[migration]\n", &format!("[migration]\n{field} = {written}\n"), 1);
         let error = parse(&file, &[], &[]).unwrap_err();
         assert_eq!(error.problems().len(), 1, "{field} = {value}: {error}");
-        let (line, path) = (line_of(&file, &format!("{field} = {written}")), format!("migration.{field}"));
+        let line = line_of(&file, &format!("{field} = {written}"));
+        let path = format!("migration.{field}");
         assert_eq!(error.problems()[0].field, path);
         assert!(error.to_string().contains(&format!("node.toml:{line}:")), "{field} = {value}: {error}");
     }
@@ -636,7 +638,8 @@ fn unset_budgets_follow_the_memory_and_threads_follow_the_cores() {
         assert_eq!(storage.background_threads, 8);
         [storage.block_cache_bytes, storage.write_buffer_bytes, limits.inflight_bytes].map(|size| size.0 >> 20)
     };
-    let (half, buffers) = (("node.memory", "50%"), "storage.write_buffer_bytes");
+    let half = ("node.memory", "50%");
+    let buffers = "storage.write_buffer_bytes";
     assert_eq!(fit(131_072, false, &[]), [128, 64, 384]);
     assert_eq!(fit(131_072, true, &[]), [32_384, 256, 4_096]);
     assert_eq!(fit(2_048, true, &[("node.memory", "1TiB")]), [128, 64, 384]);

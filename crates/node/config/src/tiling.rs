@@ -19,7 +19,8 @@ pub fn check(intervals: &[&Interval]) -> Vec<(usize, String)> {
     for &(index, upper) in rest {
         match highest.1.end() {
             End::Key(end) if end < upper.start() => {
-                let (from, to) = (escape(end), escape(upper.start()));
+                let from = escape(end);
+                let to = escape(upper.start());
                 errors
                     .push((index, format!("no route covers the keys from '{from}' to '{to}', where this one starts")));
             }
@@ -54,7 +55,9 @@ mod tests {
 
     #[test]
     fn each_error_names_the_offending_interval() {
-        let (low, mid, high) = (interval(b"", Some(b"b")), interval(b"b", Some(b"c")), interval(b"c", None));
+        let low = interval(b"", Some(b"b"));
+        let mid = interval(b"b", Some(b"c"));
+        let high = interval(b"c", None);
         let tiled = [high.clone(), low.clone(), mid.clone()];
         let expect = |intervals: &[Interval], expected: &[(usize, &str)]| {
             let found = verdict(intervals);

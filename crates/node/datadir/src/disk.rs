@@ -281,7 +281,8 @@ mod tests {
     #[test]
     fn hard_linked_files_count_once() {
         let temp = tempfile::tempdir().unwrap();
-        let (one, directory) = (temp.path().join("one"), temp.path().join("folder"));
+        let one = temp.path().join("one");
+        let directory = temp.path().join("folder");
         std::fs::create_dir(&directory).unwrap();
         std::fs::write(&one, vec![1; 5_000]).unwrap();
         std::fs::write(directory.join("two"), vec![1; 70]).unwrap();

@@ -36,7 +36,8 @@ impl Home {
             return Ok(());
         }
         self.anchor.enter().map_err(|source| self.unusable(source))?;
-        (self.root, self.is_entered) = (PathBuf::from("."), true);
+        self.root = PathBuf::from(".");
+        self.is_entered = true;
         Ok(())
     }
 

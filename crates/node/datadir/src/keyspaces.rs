@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn the_file_has_its_golden_bytes_and_goes_back_only_if_damaged() {
-        let (dir, at) =
-            (tempfile::tempdir().unwrap(), |version| Keyspaces::new(CatalogVersion(version), None, false, []));
+        let dir = tempfile::tempdir().unwrap();
+        let at = |version| Keyspaces::new(CatalogVersion(version), None, false, []);
         let path = dir.path().join(FILE);
         advance(dir.path(), &at(0)).unwrap();
         assert!(!path.exists());

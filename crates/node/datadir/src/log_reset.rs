@@ -31,7 +31,8 @@ pub fn set_aside(root: &Path, cluster: ClusterId, fences: &BTreeMap<GroupId, Rep
     let records = fences.iter().map(|(&group, &id)| (group, ReplicaRecord { id, state: RecordState::Gone })).collect();
     durable::write(&root.join(REPLICAS), &replicas::encode(&records))?;
     crash_point(Place::RejoinFenced);
-    let (log, id) = (root.join(RAFTLOG), rand::random::<u64>());
+    let log = root.join(RAFTLOG);
+    let id = rand::random::<u64>();
     let aside = log.join(OLD_LOGS).join(id.to_string());
     durable::create_dir_all(&aside)?;
     for entry in fs::read_dir(&log)?.collect::<io::Result<Vec<_>>>()? {

@@ -62,7 +62,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let [mine, other] =
             [1, 2].map(|id| DataDir::open(&root.path().join(id.to_string()), ClusterId([1; 16]), NodeId(id), true));
-        let (mine, other) = (mine.unwrap(), other.unwrap());
+        let mine = mine.unwrap();
+        let other = other.unwrap();
         other.record_ownership().unwrap();
         fs::create_dir(other.group(GroupId(2))).unwrap();
         assert_eq!(other.groups().unwrap(), [GroupId(2)]);

@@ -88,10 +88,12 @@ impl StartRecord {
     pub fn of(role: Role, config: &Config) -> Self {
         let drover_config::Node { grpc_listen, grpc_advertise, admin_listen, admin_advertise, zone, .. } =
             config.node.clone();
-        let (join, listed) = (config.cluster.join.0.clone(), config.bootstrap.node(config.node.id));
+        let join = config.cluster.join.0.clone();
+        let listed = config.bootstrap.node(config.node.id);
         // The next start may have another working directory.
         let absolute = |path: &Option<PathBuf>| path.clone().map(|path| std::path::absolute(&path).unwrap_or(path));
-        let (tls_stage, insecure) = (config.tls.stage, config.tls.insecure);
+        let tls_stage = config.tls.stage;
+        let insecure = config.tls.insecure;
         Self {
             role,
             grpc_listen,
@@ -122,8 +124,10 @@ impl StartRecord {
         }
         let node = &mut config.node;
         if stated != Stated::Addresses {
-            (node.grpc_listen, node.grpc_advertise) = (self.grpc_listen, self.grpc_advertise);
-            (node.admin_listen, node.admin_advertise) = (self.admin_listen, self.admin_advertise);
+            node.grpc_listen = self.grpc_listen;
+            node.grpc_advertise = self.grpc_advertise;
+            node.admin_listen = self.admin_listen;
+            node.admin_advertise = self.admin_advertise;
             node.zone = node.zone.take().or(self.zone);
             node.memory = node.memory.or(self.memory);
         }
@@ -138,7 +142,8 @@ impl StartRecord {
         // Only `--insecure` turns TLS off.
         let tls = &mut config.tls;
         if tls.certs_dir.is_none() && !tls.insecure {
-            (tls.certs_dir, tls.stage) = (self.certs_dir, tls.stage.or(self.tls_stage));
+            tls.certs_dir = self.certs_dir;
+            tls.stage = tls.stage.or(self.tls_stage);
             tls.insecure = self.insecure && keeps_insecure;
         }
         if config.cluster.join.0.is_empty() {
@@ -189,7 +194,8 @@ impl StartRecord {
 
     /// Durably replaces the record of the locked directory `root`.
     pub fn save(&self, root: &Path) -> Result<(), DataDirError> {
-        let (path, text) = (root.join(FILE), toml::to_string(self).map_err(io::Error::other));
+        let path = root.join(FILE);
+        let text = toml::to_string(self).map_err(io::Error::other);
         let written = text.and_then(|text| durable::write(&path, text.as_bytes()));
         written.map_err(|source| DataDirError::Io { doing: "write", path, source })
     }
@@ -330,7 +336,8 @@ join = ["a:1", "b:1"]
     #[test]
     fn golden_text_round_trips_and_a_truncated_record_is_refused() {
         let temp = tempfile::tempdir().unwrap();
-        let (root, path) = (temp.path(), temp.path().join(FILE));
+        let root = temp.path();
+        let path = temp.path().join(FILE);
         assert_eq!(StartRecord::load(root).unwrap(), None);
         fs::write(&path, GOLDEN).unwrap();
         StartRecord::load(root).unwrap().unwrap().save(root).unwrap();

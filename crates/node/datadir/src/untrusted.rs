@@ -149,7 +149,8 @@ impl Untrusted {
     /// The most replicas of one group that were damaged within a week. A fault that hits many groups counts once.
     /// A stop without damage counts only when it recurs, so that its rebuilds end too.
     pub fn recent_faults(&self) -> usize {
-        let (mut stopped, mut groups) = (BTreeSet::new(), Vec::new());
+        let mut stopped = BTreeSet::new();
+        let mut groups = Vec::new();
         for ((group, _), mark) in self.marks.lock().iter().filter(|(_, mark)| mark.is_recent()) {
             let is_first_stop = mark.cause == Cause::Stopped && stopped.insert(*group);
             if !is_first_stop && !matches!(mark.cause, Cause::Reverted | Cause::Forked) {
@@ -184,7 +185,8 @@ impl Untrusted {
 
     /// Moves the closed store of a replica out of `groups/`, if the replica is marked.
     pub fn set_aside(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
-        let (from, to) = (self.root.join(GROUPS).join(group.to_string()), self.files(group, replica));
+        let from = self.root.join(GROUPS).join(group.to_string());
+        let to = self.files(group, replica);
         let Some(mark) = self.get(group, replica) else { return Ok(()) };
         if !from.try_exists()? || to.try_exists()? {
             return Ok(());
@@ -219,7 +221,9 @@ mod tests {
 
     #[test]
     fn the_files_of_a_fork_outlast_a_rollback() {
-        let (dir, group, replica) = (tempfile::tempdir().unwrap(), GroupId(2), ReplicaId(1));
+        let dir = tempfile::tempdir().unwrap();
+        let group = GroupId(2);
+        let replica = ReplicaId(1);
         fs::create_dir_all(dir.path().join("groups/2")).unwrap();
         let marks = Untrusted::open(dir.path()).unwrap();
         marks.mark(group, replica, Cause::Forked, "why").and_then(|()| marks.set_aside(group, replica)).unwrap();

@@ -38,7 +38,8 @@ pub struct LocalEvents(Mutex<Batch>);
 impl LocalEvents {
     /// Records that `port` refused the credentials of a caller that claimed to be `user`. `why` must quote no secret.
     pub fn failed_login(&self, port: &str, remote: Option<SocketAddr>, user: &str, why: &str) {
-        let (address, details) = (remote.map(|remote| remote.ip()), cause(why));
+        let address = remote.map(|remote| remote.ip());
+        let details = cause(why);
         self.record(LocalEvent { address, action: "login-failed", actor: cut(user), subject: port.into(), details });
     }
 

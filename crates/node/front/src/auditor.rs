@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_range_deletes_gets_few_events_and_hides_no_other_source() {
-        let (deletes, start) = (RangeDeletes::default(), Instant::now());
+        let deletes = RangeDeletes::default();
+        let start = Instant::now();
         let allowed = (0..=3_600).filter(|second| deletes.allows("cache".into(), start + Duration::from_secs(*second)));
         assert_eq!(allowed.count(), 26);
         assert!(deletes.allows("ada".into(), start + Duration::from_secs(3_600)));

@@ -83,7 +83,8 @@ pub(crate) fn describe(request: &mut Request) -> Result<Description<'_>, Error> 
         }
         // As in the coordinator, the outermost keyspace counts.
         Request::InKeyspace { keyspace, request } => {
-            let (keyspace, inner) = (*keyspace, describe(request)?);
+            let keyspace = *keyspace;
+            let inner = describe(request)?;
             Description { keyspace, response: inner.response.map(|inner| signature((keyspace, inner))), ..inner }
         }
     })
@@ -125,7 +126,8 @@ fn value_bytes(update: &Update) -> usize {
 
 /// A request that writes nothing and has a small response.
 fn named<'a>(name: &'static str, keys: Keys<'a>) -> Description<'a> {
-    let (keyspace, disk) = (KeyspaceId::DEFAULT, DiskUse::Negligible);
+    let keyspace = KeyspaceId::DEFAULT;
+    let disk = DiskUse::Negligible;
     Description { name, keyspace, keys, value_bytes: 0, disk, response: None, id: None }
 }
 

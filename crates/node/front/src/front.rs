@@ -213,7 +213,8 @@ impl Front {
 
     /// The disks of all nodes that are up, including this one.
     pub(crate) fn disks_if_any_is_full(&self) -> Option<BTreeMap<NodeId, DiskState>> {
-        let (own, peers) = (*self.parts.disk.borrow(), self.peer_disks.read());
+        let own = *self.parts.disk.borrow();
+        let peers = self.peer_disks.read();
         let peers = peers.as_ref().filter(|peers| own.full || peers.is_any_full)?;
         Some(peers.states.clone().into_iter().chain([(peers.observer, own)]).collect())
     }

@@ -97,20 +97,24 @@ fn renew_forever(runtime: &Handle) {
 
 /// Waits while the connections read their backlogs, and returns when that ended. Another pause restarts the wait.
 fn catch_up(runtime: &Handle) -> u64 {
-    let (mut rounds, mut ticks, mut tick_ms) = (0, 0, now_ms());
+    let mut rounds = 0;
+    let mut ticks = 0;
+    let mut tick_ms = now_ms();
     let mut round = runtime.spawn(tokio::task::yield_now());
     while rounds < ROUNDS && ticks < MAX_TICKS {
         thread::sleep(TICK);
         ticks += 1;
         if round.is_finished() {
-            (rounds, round) = (rounds + 1, runtime.spawn(tokio::task::yield_now()));
+            rounds += 1;
+            round = runtime.spawn(tokio::task::yield_now());
         }
         if HAS_BACKLOG.swap(false, Ordering::Relaxed) {
             rounds = 0;
         }
         let previous_ms = std::mem::replace(&mut tick_ms, now_ms());
         if tick_ms - previous_ms >= MIN_PAUSE_MS {
-            (rounds, ticks) = (0, 0);
+            rounds = 0;
+            ticks = 0;
         }
     }
     tick_ms

@@ -26,7 +26,8 @@ impl Port {
 
     /// Admits an accepted socket. `None` means that the port is full, and the socket must be closed.
     pub async fn connect(&self) -> Option<Connection> {
-        let (slot, client) = (self.slots.admit().await?, Client::new(&self.ingress.activity, self.name));
+        let slot = self.slots.admit().await?;
+        let client = Client::new(&self.ingress.activity, self.name);
         Some(Connection { slot, memory: Memory::new(Arc::clone(&self.ingress), Some(client)) })
     }
 }

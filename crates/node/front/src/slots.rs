@@ -52,7 +52,8 @@ impl Slots {
                 Arc::clone(&self.slots).acquire_owned().await.ok()?
             }
         };
-        let (mut state, replaced) = (self.state.lock(), CancellationToken::new());
+        let mut state = self.state.lock();
+        let replaced = CancellationToken::new();
         let id = state.next_id;
         state.next_id += 1;
         state.new.insert(id, (Instant::now(), replaced.clone()));

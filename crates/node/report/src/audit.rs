@@ -61,7 +61,9 @@ pub fn readable_details(action: &str, stored: &str) -> String {
     if !ESCAPED_TWICE.contains(&action) {
         return stored.to_owned();
     }
-    let (mut details, mut chars, mut is_quoted) = (String::new(), stored.chars(), false);
+    let mut details = String::new();
+    let mut chars = stored.chars();
+    let mut is_quoted = false;
     while let Some(next) = chars.next() {
         match next {
             '\\' => details += if chars.next() == Some('"') { r"\x22" } else { r"\" },
@@ -76,7 +78,8 @@ pub fn readable_details(action: &str, stored: &str) -> String {
 
 /// Folds consecutive `events`, which are oldest first.
 pub fn fold(events: Vec<AuditEvent>) -> Vec<Entry> {
-    let (mut entries, mut moves) = (Vec::new(), BTreeMap::new());
+    let mut entries = Vec::new();
+    let mut moves = BTreeMap::new();
     for event in events {
         if event.action == "start-job" {
             moves.insert(event.subject.clone(), Move::open(&mut entries, Some(event.at_unix_ms), event));
@@ -84,7 +87,8 @@ pub fn fold(events: Vec<AuditEvent>) -> Vec<Entry> {
             let known = moves.entry(event.subject.clone()).or_insert_with(|| {
                 Move::open(&mut entries, None, AuditEvent { details: "started earlier".to_owned(), ..event })
             });
-            (known.phase, known.changed_ms) = (phase, step.at_unix_ms);
+            known.phase = phase;
+            known.changed_ms = step.at_unix_ms;
             entries[known.index].steps.push(step);
         } else if let Some((name, phase, change)) = reword(&event, OPERATOR_EVENTS) {
             if let Some(known) = moves.get_mut(&event.subject) {
@@ -111,7 +115,8 @@ fn reword<'a>(event: &AuditEvent, meanings: &[(&'a str, &str)]) -> Option<(&'a s
 
 impl Move {
     fn open(entries: &mut Vec<Entry>, started_ms: Option<u64>, first: AuditEvent) -> Self {
-        let (index, changed_ms) = (entries.len(), first.at_unix_ms);
+        let index = entries.len();
+        let changed_ms = first.at_unix_ms;
         entries.push(Entry { event: AuditEvent { action: "move".to_owned(), ..first }, steps: Vec::new() });
         Self { index, started_ms, changed_ms, phase: "planned".to_owned(), paused: false }
     }

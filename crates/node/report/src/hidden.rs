@@ -53,7 +53,8 @@ pub fn without_keys(text: &str) -> String {
 /// Like [`without_keys`], but keeps the text between the quoted keys of an error. That is safe because the catalog
 /// escapes quotes inside a key.
 pub fn error_without_keys(message: &str) -> String {
-    let (mut kept, mut chars) = (String::new(), message.chars());
+    let mut kept = String::new();
+    let mut chars = message.chars();
     while let Some(next) = chars.next() {
         match next {
             '"' => {

@@ -106,7 +106,8 @@ pub(crate) async fn read_unverified<'a>(
     };
     let text = unverified.start(checked(head.content_length().unwrap_or(MAX_BODY_BYTES))?);
     let reading = async {
-        let (mut digest, mut bytes) = (Context::new(&SHA256), 0);
+        let mut digest = Context::new(&SHA256);
+        let mut bytes = 0;
         while let Some(part) = body.next_part().await.map_err(unreadable)? {
             bytes = checked(bytes + part.len())?;
             digest.update(&part);
@@ -136,7 +137,8 @@ pub(crate) async fn decode<'a>(
             let (bytes, packed) = blocking(move || Ok((inflate(&packed.0, std::io::sink())?, packed))).await?;
             drop(permit.take());
             permit = limiter.wait(bytes, memory).await?;
-            let (charge, mut text) = (memory.receive(bytes)?, Vec::with_capacity(bytes));
+            let charge = memory.receive(bytes)?;
+            let mut text = Vec::with_capacity(bytes);
             blocking(move || inflate(&packed.0, &mut text).map(|_| (text, Some(charge)))).await?
         }
         Some((text, charge)) => (text, Some(charge)),

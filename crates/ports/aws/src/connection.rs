@@ -42,14 +42,16 @@ enum Login<'a> {
 }
 
 pub(crate) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot) {
-    let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
+    let flow = Flow::new(&slot, &server.http);
+    let slot = Arc::new(slot);
     let serving = pin!(async {
         let stop = server.listener.stopping().child_token();
         let opening = timeout(server.http.handshake_timeout, server.acceptor.accept(socket, Protocol::Http));
         let Some(opened) = stop.run_until_cancelled(opening).await else { return Ok(()) };
         let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
         let _counted = (!info.is_tls).then(|| server.metrics.tls.plaintext());
-        let (stopping, has_signed) = (stop.clone(), AtomicBool::new(false));
+        let stopping = stop.clone();
+        let has_signed = AtomicBool::new(false);
         let connection =
             Connection { server, slot: Arc::clone(&slot), flow: Arc::clone(&flow), info, stopping, has_signed };
         serve_http(Box::new(stream), Version::Http1, Box::new(Router(Arc::new(connection))), stop).await
@@ -61,7 +63,8 @@ struct Router(Arc<Connection>);
 
 impl drover_kit::socket::Service for Router {
     fn call(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Outbound>> {
-        let (connection, (head, body)) = (Arc::clone(&self.0), request.into_parts());
+        let connection = Arc::clone(&self.0);
+        let (head, body) = request.into_parts();
         let mut body = Inbound::new(Arc::clone(&connection.flow), body);
         body.linger();
         Box::pin(async move { connection.respond(&RequestHead(head), body).await.map(|text| connection.charge(text)) })
@@ -119,7 +122,8 @@ impl Connection {
         body: Inbound,
     ) -> Result<Reply> {
         trace::describe(operation.as_ref().unwrap_or(&""), &[], false);
-        let (login, operation) = (self.log_in(api.dialect, head).await?, operation?);
+        let login = self.log_in(api.dialect, head).await?;
+        let operation = operation?;
         let (session, mut body) = self.read(login, head, body, Format::Json(api.bulky)).await?;
         if kombu::is_poll(head, operation) {
             kombu::shorten_wait(&mut body.members);
@@ -135,7 +139,8 @@ impl Connection {
         let action = read.as_ref().ok().and_then(|(_, body)| body.members.get("Action")?.as_str());
         let (operation, timer) = api.start(action.unwrap_or_default(), &self.server.metrics);
         let run = async {
-            let ((session, body), operation) = (read?, operation?);
+            let (session, body) = read?;
+            let operation = operation?;
             trace::describe(operation, &[], false);
             Ok(response::xml_success(operation, self.call(api, operation, head, session, body).await?))
         };
@@ -162,10 +167,14 @@ impl Connection {
         session: Session,
         body: Body<'_>,
     ) -> Result<Reply> {
-        let (body, endpoint, trace) = (body.members, head.endpoint(self.info.is_tls)?, head.trace());
+        let body = body.members;
+        let endpoint = head.endpoint(self.info.is_tls)?;
+        let trace = head.trace();
         let (attachment, service) = api.service.current(None).await?;
-        let (session, region) = (attachment.bind(&session), head.region());
-        let (stopping, echo) = (self.stopping.clone(), self.server.echo);
+        let session = attachment.bind(&session);
+        let region = head.region();
+        let stopping = self.stopping.clone();
+        let echo = self.server.echo;
         let result = service.call(Call { operation, body, session, endpoint, region, trace, stopping, echo }).await;
         if repeat::is_harmless(operation) { result.map_err(repeat::allow) } else { result }
     }
@@ -177,7 +186,8 @@ impl Connection {
         body: Inbound,
         format: Format,
     ) -> Result<(Session, Body<'_>)> {
-        let (limiter, memory) = (&self.server.limiter, self.slot.memory());
+        let limiter = &self.server.limiter;
+        let memory = self.slot.memory();
         let (session, upload) = match login {
             Login::Complete(session) => (session, Upload::read(head, body, limiter, memory).await?),
             Login::Signed(dialect, pending) => Box::pin(self.read_signed(dialect, *pending, head, body)).await?,
@@ -192,7 +202,8 @@ impl Connection {
         head: &RequestHead,
         body: Inbound,
     ) -> Result<(Session, Upload<'_>)> {
-        let (limiter, memory) = (&self.server.limiter, self.slot.memory());
+        let limiter = &self.server.limiter;
+        let memory = self.slot.memory();
         if self.has_signed.load(Ordering::Relaxed) {
             let mut upload = Upload::read(head, body, limiter, memory).await?;
             let (session, _) =

@@ -33,11 +33,13 @@ pub(crate) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     pub fn new(text: &'a [u8], bulky: Paths) -> Result<Self> {
-        let (mut mode, mut bytes) = (Mode::Whole, overhead(text)?);
+        let mut mode = Mode::Whole;
+        let mut bytes = overhead(text)?;
         if bytes > SMALL_TREE_BYTES {
             let mut builder = Builder::new(bulky, Mode::Measure);
             builder.read(text).map_err(malformed)?;
-            (mode, bytes) = (Mode::Shallow, bytes - builder.saved_bytes);
+            mode = Mode::Shallow;
+            bytes -= builder.saved_bytes;
         }
         Ok(Self { text, bulky, mode, bytes: 2 * text.len() + bytes })
     }
@@ -56,15 +58,26 @@ fn malformed(error: serde_json::Error) -> Error {
 
 /// The memory of the tree of `text`, besides the bytes of its strings.
 pub(crate) fn overhead(text: &[u8]) -> Result<usize> {
-    let (mut bytes, mut depth, mut rest) = (0, 0_usize, text);
+    let mut bytes = 0;
+    let mut depth = 0_usize;
+    let mut rest = text;
     while let [first, after @ ..] = rest {
         rest = after;
         match first {
-            b'{' => (bytes, depth) = (bytes + OBJECT_BYTES, depth + 1),
-            b'[' => (bytes, depth) = (bytes + ELEMENT_BYTES, depth + 1),
+            b'{' => {
+                bytes += OBJECT_BYTES;
+                depth += 1;
+            }
+            b'[' => {
+                bytes += ELEMENT_BYTES;
+                depth += 1;
+            }
             b'}' | b']' => depth = depth.saturating_sub(1),
             b',' => bytes += ELEMENT_BYTES,
-            b'"' => (bytes, rest) = (bytes + STRING_BYTES, after_string(rest)),
+            b'"' => {
+                bytes += STRING_BYTES;
+                rest = after_string(rest);
+            }
             _ => {}
         }
         if depth > MAX_DEPTH {

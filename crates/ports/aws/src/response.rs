@@ -17,25 +17,30 @@ pub(crate) fn success(reply: Reply) -> Response<Vec<u8>> {
 }
 
 pub(crate) fn failure(dialect: Dialect, error: &Error) -> Response<Vec<u8>> {
-    let (name, status) = (error.name(dialect), error.status(dialect));
+    let name = error.name(dialect);
+    let status = error.status(dialect);
     let mut head = Builder::new().status(status);
     if dialect == Dialect::Sqs {
         head = head.header("x-amzn-query-error", format!("{};{}", error.query_code(), fault(status)));
     }
-    let (namespace, member, message) = (namespace(dialect, name), message_member(name), Value::from(error.message()));
+    let namespace = namespace(dialect, name);
+    let member = message_member(name);
+    let message = Value::from(error.message());
     let last = format!(r#""__type":"{namespace}#{name}","{member}":{message}"#);
     finish(head, JSON, request_id(), [b"{", error.members(), last.as_bytes(), b"}"].concat())
 }
 
 pub(crate) fn xml_success(operation: &str, reply: Reply) -> Response<Vec<u8>> {
     let result = tree::Builder::new(&[], Mode::Whole).read(&reply.0).expect("a service replies with JSON");
-    let (name, id) = (format!("{operation}Result"), request_id());
+    let name = format!("{operation}Result");
+    let id = request_id();
     let body = xml::response(operation, [(&name, result), ("ResponseMetadata", json!({"RequestId": id}))]);
     finish(Builder::new(), XML, id, body)
 }
 
 pub(crate) fn xml_failure(error: &Error) -> Response<Vec<u8>> {
-    let (status, id) = (error.status(Dialect::Sqs), request_id());
+    let status = error.status(Dialect::Sqs);
+    let id = request_id();
     let error = json!({"Type": fault(status), "Code": error.query_code(), "Message": error.message()});
     let body = xml::response("Error", [("Error", error), ("RequestId", id.as_str().into())]);
     finish(Builder::new().status(status), XML, id, body)

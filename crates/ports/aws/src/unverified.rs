@@ -48,7 +48,8 @@ impl UnverifiedBody<'_> {
     pub fn append(&self, part: &[u8]) {
         let bodies = &mut *self.unverified.0.lock();
         let Some(text) = bodies.by_age.get_mut(&self.id) else { return };
-        let (before, capacity) = (text.capacity(), (text.len() + part.len()).next_power_of_two().min(self.max_bytes));
+        let before = text.capacity();
+        let capacity = (text.len() + part.len()).next_power_of_two().min(self.max_bytes);
         text.reserve_exact(capacity.saturating_sub(text.len()));
         text.extend_from_slice(part);
         bodies.bytes += text.capacity() - before;

@@ -88,7 +88,8 @@ impl Call {
 
     /// The keyspace at its current revision.
     pub async fn now(&self) -> Result<View<'_>> {
-        let (newest, revisions) = (self.session.latest_timestamp(self.timeout()).await?, self.store.revisions);
+        let newest = self.session.latest_timestamp(self.timeout()).await?;
+        let revisions = self.store.revisions;
         // Round down to a revision. No write is missed, because this keyspace commits only at revisions' timestamps.
         Ok(self.at(revisions.timestamp(revisions.revision(newest))))
     }
@@ -113,7 +114,8 @@ impl Call {
     {
         let backend = self.session.backend(self.store.attachment.id(), self.timeout())?;
         let options = TransactionOptions { max_runs: u32::MAX, ..TransactionOptions::default() };
-        let (work, held_before) = (&work, self.held.lock().bytes);
+        let work = &work;
+        let held_before = self.held.lock().bytes;
         let (done, txn, start_ts) = drover_txn::run(backend, options, |txn: Transaction| async move {
             // The previous attempt's rows have been dropped, so this attempt reuses their memory charge.
             self.held.lock().bytes = held_before;

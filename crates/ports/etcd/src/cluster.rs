@@ -69,7 +69,8 @@ pub(crate) async fn status(node: &Node, deadline: Instant, _: pb::StatusRequest)
 /// Handles `Alarm`. The only alarm is `NOSPACE`, which is active exactly while puts are refused. It cannot be disarmed,
 /// so a request to disarm it succeeds with an empty list.
 pub(crate) async fn alarm(node: &Node, deadline: Instant, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
-    let (alarm, mut alarms) = (i32::from(pb::AlarmType::Nospace), Vec::new());
+    let alarm = i32::from(pb::AlarmType::Nospace);
+    let mut alarms = Vec::new();
     match AlarmAction::try_from(request.action) {
         Ok(AlarmAction::Get) if request.alarm == alarm || request.alarm == i32::from(pb::AlarmType::None) => {
             alarms

@@ -106,7 +106,8 @@ impl Call {
     /// Takes over the memory charges and deferred rows of `other`, a call that has built all or part of this one's
     /// response.
     pub fn adopt(&self, other: Self) {
-        let (held, other) = (&mut *self.held.lock(), other.held.into_inner());
+        let held = &mut *self.held.lock();
+        let other = other.held.into_inner();
         let total = held.charged();
         held.charges.extend(other.charges.into_iter().map(|(charge, _)| (charge, total)));
         held.deferred = other.deferred;

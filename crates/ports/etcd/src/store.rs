@@ -68,9 +68,11 @@ pub(crate) struct Stores(PerAttachment<Option<Arc<Store>>>, pb::ResponseHeader);
 
 impl Stores {
     pub fn new(config: &Config, keyspace: ServedKeyspace) -> Self {
-        let (cluster_id, member_id) = (config.cluster.id.0.as_slice().get_u64(), config.node.id.0);
+        let cluster_id = config.cluster.id.0.as_slice().get_u64();
+        let member_id = config.node.id.0;
         let header = pb::ResponseHeader { cluster_id, member_id, revision: 0, raft_term: RAFT_TERM };
-        let (max_txn_ops, txn_max_age) = (config.etcd.max_txn_ops as usize, config.txn.max_age);
+        let max_txn_ops = config.etcd.max_txn_ops as usize;
+        let txn_max_age = config.txn.max_age;
         let store = move |attachment| {
             Some(Arc::new(Store { max_txn_ops, txn_max_age, header, ..Store::without_port(attachment)? }))
         };

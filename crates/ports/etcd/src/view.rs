@@ -48,7 +48,8 @@ impl<'a> View<'a> {
 
     /// Returns one item per key, and charges the values to the call.
     pub async fn get_many(self, keys: &[Bytes]) -> Result<Vec<Option<Versioned>>> {
-        let (mut found, mut batch) = (Vec::new(), keys.len());
+        let mut found = Vec::new();
+        let mut batch = keys.len();
         while found.len() < keys.len() {
             let (versions, _) = self.reader().get_many(&keys[found.len()..keys.len().min(found.len() + batch)]).await?;
             self.call.hold(versions.iter().flatten().map(|version| version.value.len()).sum())?;

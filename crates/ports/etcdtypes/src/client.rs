@@ -41,7 +41,8 @@ impl Client {
     /// # Errors
     /// The status from the server or the transport.
     pub async fn call<M: Method>(&self, request: M) -> Result<M::Response, Status> {
-        let (mut grpc, path) = (self.ready().await?, PathAndQuery::from_static(M::PATH));
+        let mut grpc = self.ready().await?;
+        let path = PathAndQuery::from_static(M::PATH);
         Ok(grpc.unary(self.request(request), path, ProstCodec::default()).await?.into_inner())
     }
 
@@ -66,7 +67,8 @@ impl Client {
         path: &'static str,
         requests: impl Stream<Item = M> + Send + 'static,
     ) -> Result<Streaming<M::Response>, Status> {
-        let (mut grpc, path) = (self.ready().await?, PathAndQuery::from_static(path));
+        let mut grpc = self.ready().await?;
+        let path = PathAndQuery::from_static(path);
         Ok(grpc.streaming(self.request(requests), path, ProstCodec::default()).await?.into_inner())
     }
 

@@ -52,8 +52,11 @@ struct Sampler<'a> {
 
 impl Sampler<'_> {
     async fn sample(&mut self, attachment: &Attachment) -> drover_kit::adapter::Result<Backlogs> {
-        let (session, context, mut backlogs) = (attachment.background(), Context::default(), Backlogs::default());
-        let (at, mut failure) = (session.next_timestamp(None).await?, None);
+        let session = attachment.background();
+        let context = Context::default();
+        let mut backlogs = Backlogs::default();
+        let at = session.next_timestamp(None).await?;
+        let mut failure = None;
         let past = || Txn::past(attachment, &session, at);
         for (pattern, rest) in &mut self.searches {
             match search(&mut Db::new(&mut past(), &context), pattern.as_bytes(), rest).await {
@@ -116,7 +119,8 @@ async fn measure_stream(db: &mut Db<'_>, name: &[u8]) -> Result<Backlog> {
     if groups.is_empty() {
         return Ok((stream.len(), None));
     }
-    let (mut depth, mut waiting) = (0, Vec::new());
+    let mut depth = 0;
+    let mut waiting = Vec::new();
     for group in &groups {
         let Reply::Bulk(group_name) = field(group, "name")? else { return Err(damaged()) };
         let last = first_id(field(group, "last-delivered-id")?).ok_or_else(damaged)?;

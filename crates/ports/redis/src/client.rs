@@ -88,7 +88,8 @@ impl Client {
         local: SocketAddr,
         killed: CancellationToken,
     ) -> Self {
-        let (entry, left) = (node.clients.add(slot, info.remote, local, killed.clone()), killed.child_token());
+        let entry = node.clients.add(slot, info.remote, local, killed.clone());
+        let left = killed.child_token();
         let (db, protocol, reply_mode, multi, subscriptions, session) = Default::default();
         node.statistics.count_connection();
         Self {
@@ -167,7 +168,9 @@ impl Client {
     /// Copies the connection's state to the registry.
     pub fn publish(&self) {
         let mut status = self.entry.status.lock();
-        (status.db, status.protocol, status.queued) = (self.db, self.protocol, self.multi.queued());
+        status.db = self.db;
+        status.protocol = self.protocol;
+        status.queued = self.multi.queued();
         [status.channels, status.shard_channels, status.patterns] = self.subscriptions.counts();
         status.redirect = self.tracking.target();
         status.holding_since = self.multi.holds_memory().then(|| status.holding_since.unwrap_or_else(Instant::now));

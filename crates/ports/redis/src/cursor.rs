@@ -134,12 +134,14 @@ pub(crate) async fn scan_map(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) ->
     let prefix: &[u8] = if kind == Kind::SortedSet { &[BY_MEMBER] } else { &[] };
     let cursor = Cursor::parse(db, Some(name), args.next()?)?;
     let map = Map::peek(db, name, kind).await?;
-    let (mut items, mut next) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut next = None;
     if map.exists() {
         let Options { pattern, count, type_name: None } = Options::parse(args)? else { return Err(Error::SYNTAX) };
         let mut span = Span::prefix([prefix, &pattern.prefix()].concat());
         span.start = span.start.max(cursor.position(db).await?);
-        let (mut page, mut page_bytes) = (Vec::<(Bytes, Bytes)>::new(), 0);
+        let mut page = Vec::<(Bytes, Bytes)>::new();
+        let mut page_bytes = 0;
         let mut visit = |element: Bytes, value: &Bytes| {
             if page.len() == count || page_bytes >= PAGE_BYTES {
                 // Store only enough of the next element to sort after this page, since the whole one may not fit a row.

@@ -95,7 +95,8 @@ impl Databases {
         let serve = |store: Arc<Store>| async move {
             let backlogs = backlog::report(&node.config, store.attachment());
             let pops = Box::pin(node.redelivery.serve(&store));
-            let (sweep, timers) = (rows::sweep(Arc::clone(&store)), Box::pin(node.notifications.serve(&store)));
+            let sweep = rows::sweep(Arc::clone(&store));
+            let timers = Box::pin(node.notifications.serve(&store));
             tokio::join!(forward::execute(Arc::clone(node), &store), sweep, backlogs, pops, timers);
         };
         let others = self.all[1..].iter().map(|database| database.follow(serve));

@@ -7,11 +7,21 @@ pub(crate) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     loop {
         match (pattern, text) {
             ([b'*'], _) | ([], []) => return true,
-            ([b'*', rest @ ..], _) => (pattern, star) = (rest, Some((rest, text))),
+            ([b'*', rest @ ..], _) => {
+                pattern = rest;
+                star = Some((rest, text));
+            }
             (_, []) => return false,
             (_, [byte, tail @ ..]) => match (step(pattern, *byte), star) {
-                (Some(rest), _) => (pattern, text) = (rest, tail),
-                (None, Some((rest, [_, tail @ ..]))) => (pattern, text, star) = (rest, tail, Some((rest, tail))),
+                (Some(rest), _) => {
+                    pattern = rest;
+                    text = tail;
+                }
+                (None, Some((rest, [_, tail @ ..]))) => {
+                    pattern = rest;
+                    text = tail;
+                    star = Some((rest, tail));
+                }
                 (None, _) => return false,
             },
         }

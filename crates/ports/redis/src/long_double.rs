@@ -53,7 +53,8 @@ impl LongDouble {
 
     /// Returns the sum as Redis prints and stores it: without an exponent or trailing zeros.
     pub fn add(&self, other: &Self) -> Result<Bytes> {
-        let (exact, one) = (&self.0 + &other.0, BigUint::from(1_u8));
+        let exact = &self.0 + &other.0;
+        let one = BigUint::from(1_u8);
         let sum = Self::nearest(exact.sign(), exact.magnitude(), &one);
         if [self, other, &sum].into_iter().any(Self::is_infinite) {
             return Err(Error::new("increment would produce NaN or Infinity"));
@@ -78,7 +79,8 @@ fn power_of_ten(exponent: u32) -> BigUint {
 
 /// Rounds a quotient to the nearest integer, and a tie to the even one.
 fn divide(dividend: &BigUint, divisor: &BigUint) -> BigUint {
-    let (quotient, twice_remainder) = (dividend / divisor, (dividend % divisor) << 1_u8);
+    let quotient = dividend / divisor;
+    let twice_remainder = (dividend % divisor) << 1_u8;
     let rounds_up = twice_remainder > *divisor || (twice_remainder == *divisor && quotient.bit(0));
     quotient + u8::from(rounds_up)
 }

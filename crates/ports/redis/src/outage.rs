@@ -55,7 +55,8 @@ impl Pipeline {
         self.failing_since.take_if(|_| count > 0);
         if count > 1 || has_more || self.has_more {
             self.has_written = self.has_written || has_written();
-            (self.has_more, self.drained_at) = (has_more, (!has_more).then(Instant::now));
+            self.has_more = has_more;
+            self.drained_at = (!has_more).then(Instant::now);
         }
     }
 }

@@ -120,7 +120,8 @@ mod tests {
 
     #[test]
     fn the_messages_have_these_bytes() {
-        let (user, names) = (Some("u".into()), vec!["k".into()]);
+        let user = Some("u".into());
+        let names = vec!["k".into()];
         let delivery = tracking::Delivery { target: 1, user, lease: 2, renews: true, names, flushes: true };
         for (question, bytes) in [
             (Question::Subscriptions(7), &b"\x08\x07"[..]),
@@ -147,7 +148,10 @@ mod tests {
         ] {
             assert_eq!(Request { question: Some(question) }.encode_to_vec(), bytes);
         }
-        let (user, remote, local, line) = (Some("u".into()), "r".into(), "l".into(), "x".into());
+        let user = Some("u".into());
+        let remote = "r".into();
+        let local = "l".into();
+        let line = "x".into();
         let listing = Listing { clients: vec![Listed { id: 1, user, remote, local, is_subscriber: true, line }] };
         assert_eq!(listing.encode_to_vec(), b"\x0a\x10\x08\x01\x12\x01u\x1a\x01r\x22\x01l\x28\x01\x32\x01x");
     }

@@ -112,7 +112,8 @@ impl Registry {
         killed: CancellationToken,
     ) -> Arc<Entry> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (remote, local) = (remote.map(|remote| remote.to_string()).unwrap_or_default(), local.to_string());
+        let remote = remote.map(|remote| remote.to_string()).unwrap_or_default();
+        let local = local.to_string();
         let (status, mailbox) = Default::default();
         let entry = Arc::new(Entry { id, remote, local, slot, killed, status, mailbox, opened: Instant::now() });
         self.entries.lock().insert(id, Arc::clone(&entry));
@@ -170,7 +171,9 @@ impl Registry {
 
 impl Entry {
     fn describe(&self) -> Listed {
-        let (user, remote, local) = (self.status.lock().user.clone(), self.remote.clone(), self.local.clone());
+        let user = self.status.lock().user.clone();
+        let remote = self.remote.clone();
+        let local = self.local.clone();
         Listed { id: self.id, user, remote, local, is_subscriber: self.is_subscriber(), line: self.to_string() }
     }
 

@@ -65,7 +65,8 @@ impl Client {
         &mut self,
         commands: impl IntoIterator<Item = impl IntoIterator<Item = impl AsRef<[u8]>>>,
     ) -> io::Result<Vec<Reply>> {
-        let (mut bytes, mut count) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut count = 0;
         for command in commands {
             encode_command(command, &mut bytes);
             count += 1;

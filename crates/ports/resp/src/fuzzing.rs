@@ -45,7 +45,10 @@ fn in_pieces<S: Default, T>(
     piece: usize,
     read: impl Fn(&mut S, &mut &[u8]) -> Result<Option<T>, ProtocolError>,
 ) -> Result<Vec<T>, ProtocolError> {
-    let (mut state, mut all, mut start, mut end) = (S::default(), Vec::new(), 0, 0);
+    let mut state = S::default();
+    let mut all = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
     while end < bytes.len() {
         end = end.saturating_add(piece).min(bytes.len());
         let mut input = &bytes[start..end];
@@ -58,7 +61,8 @@ fn in_pieces<S: Default, T>(
 }
 
 pub(crate) fn encode(reply: Reply, protocol: Protocol, piece: usize) -> Vec<u8> {
-    let (mut encoder, mut out) = (Encoder::default(), Vec::new());
+    let mut encoder = Encoder::default();
+    let mut out = Vec::new();
     encoder.push(reply, protocol);
     while !encoder.is_empty() {
         let limit = out.len().saturating_add(piece);

@@ -10,7 +10,8 @@ pub(crate) fn split(line: &[u8]) -> Result<Vec<Bytes>, ProtocolError> {
     if is_http(line) {
         return Err("this port serves Redis's protocol, not HTTP or gRPC".into());
     }
-    let (mut words, mut rest) = (Vec::new(), line.trim_ascii_start());
+    let mut words = Vec::new();
+    let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
         words.push(word(&mut rest)?.into());
         rest = rest.trim_ascii_start();

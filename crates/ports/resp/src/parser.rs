@@ -110,7 +110,8 @@ impl Parser {
         if length.saturating_add(self.bytes + ARGUMENT_BYTES) > limit.bytes() {
             return Err(limit.exceeded("bulk"));
         }
-        let (have, lacking) = (self.partial.len(), length - self.partial.len());
+        let have = self.partial.len();
+        let lacking = length - self.partial.len();
         let (part, rest) = input.split_at(lacking.min(input.len()));
         if have + part.len() > self.partial.capacity() {
             self.partial.reserve_exact(have.clamp(part.len(), lacking));

@@ -15,8 +15,8 @@ fn inline_commands_have_quotes_and_empty_commands_are_skipped() {
 
 #[test]
 fn bad_input_is_refused_before_its_declared_bytes_arrive() {
-    let (endless, two_halves) =
-        ("a".repeat(64 << 10), format!("*2\r\n$600000\r\n{}\r\n$600000\r\n", "a".repeat(600_000)));
+    let endless = "a".repeat(64 << 10);
+    let two_halves = format!("*2\r\n$600000\r\n{}\r\n$600000\r\n", "a".repeat(600_000));
     for (input, limit, cause) in [
         ("*3000000000\r\n", LIMIT, "invalid multibulk length"),
         ("*11111111111111111111111111111111", LIMIT, "invalid multibulk length"),
@@ -59,7 +59,8 @@ fn resp2_degrades_the_types_that_it_lacks() {
 
 #[test]
 fn a_reply_of_many_gigabytes_is_encoded_in_pieces() {
-    let (mut encoder, mut out) = (Encoder::default(), Vec::new());
+    let mut encoder = Encoder::default();
+    let mut out = Vec::new();
     encoder.push(Reply::array(vec![Bytes::from(vec![0; 1 << 20]); 10_000]), Protocol::Resp2);
     encoder.fill(&mut out, 100);
     assert_eq!((out.len(), encoder.is_empty()), (100, false));

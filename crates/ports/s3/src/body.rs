@@ -51,7 +51,8 @@ impl<'a> Body<'a> {
         let trailer = head.header("x-amz-trailer").map(|name| {
             Algorithm::of_header(name).ok_or_else(|| Error::unsupported(format_args!("the trailer {name}")))
         });
-        let (trailer, decoded_size) = (trailer.transpose()?, head.header_number("x-amz-decoded-content-length")?);
+        let trailer = trailer.transpose()?;
+        let decoded_size = head.header_number("x-amz-decoded-content-length")?;
         let is_framed = decoded_size.is_some() && head.header(ENCODING).is_some_and(|list| list.contains(AWS_CHUNKED));
         let (size, decoder) = match payload {
             Payload::Chunked { has_trailer, .. } if has_trailer || trailer.is_none() => {
@@ -63,7 +64,8 @@ impl<'a> Body<'a> {
             _ if head.parts.headers.contains_key("transfer-encoding") => (None, None),
             _ => (Some(head.header_number("content-length")?.unwrap_or(0)), None),
         };
-        let (checksum, etag) = (checksum::given(head)?, checksum::given_etag(head)?);
+        let checksum = checksum::given(head)?;
+        let etag = checksum::given_etag(head)?;
         let mut body = Self { inbound, decoder, size, checksum, algorithm: trailer, trailer, etag, payload };
         body.compute(Algorithm::of(body.checksum.as_ref())?)?;
         body.compute(Algorithm::requested(head)?)?;
@@ -99,7 +101,8 @@ impl<'a> Body<'a> {
         if bytes > limit {
             return Err(ReadError::Oversized { bytes, limit }.into());
         }
-        let (charge, mut text) = (memory.receive(Element::memory_bytes(bytes))?, Vec::with_capacity(bytes));
+        let charge = memory.receive(Element::memory_bytes(bytes))?;
+        let mut text = Vec::with_capacity(bytes);
         self.read(Sink::Text(&mut text)).await?;
         let parse = move || Ok((Element::parse(&text, root)?, charge));
         if bytes <= SHORT_XML_BYTES {
@@ -109,7 +112,8 @@ impl<'a> Body<'a> {
     }
 
     async fn read(mut self, mut sink: Sink<'_>) -> Result<Digests> {
-        let (mut hasher, mut unread) = (Hasher::new(self.algorithm), Bytes::new());
+        let mut hasher = Hasher::new(self.algorithm);
+        let mut unread = Bytes::new();
         let mut sha256 = matches!(self.payload, Payload::Sha256(_)).then(|| Context::new(&SHA256));
         while let Some(data) = self.next(&mut unread, &sink).await? {
             hasher.update(&data);

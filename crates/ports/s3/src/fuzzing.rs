@@ -27,7 +27,8 @@ pub fn head(text: &[u8]) -> bool {
 }
 
 fn interpret(mut head: RequestHead) -> Result<()> {
-    let (operation, object) = (Operation::find(&head)?, Object { size: SIZE, ..Object::default() });
+    let operation = Operation::find(&head)?;
+    let object = Object { size: SIZE, ..Object::default() };
     if Link::parse(&head, std::time::UNIX_EPOCH)?.is_some() {
         crate::wire::link::check_coverage(&head)?;
     }
@@ -55,7 +56,8 @@ pub fn heads() -> Vec<Vec<u8>> {
 /// Panics if the result depends on where the network cuts the body, or has another size than the declared one.
 pub fn chunks(body: &[u8]) -> bool {
     let decode = |step| -> Result<_> {
-        let (mut decoder, mut data) = (Decoder::new(SIZE, None), Vec::new());
+        let mut decoder = Decoder::new(SIZE, None);
+        let mut data = Vec::new();
         for mut part in body.chunks(step).map(Bytes::copy_from_slice) {
             while let Some(bytes) = decoder.next(&mut part)? {
                 data.extend(bytes);

@@ -155,7 +155,8 @@ impl Admitted {
 
     /// `None` if the request has no actor, or keeps it: a node forwards the name that it authenticated.
     pub fn actor_stamp(&self) -> Option<ActorStamp> {
-        let (field, caller) = (self.method.actor_field?, self.session.as_ref()?.caller());
+        let field = self.method.actor_field?;
+        let caller = self.session.as_ref()?.caller();
         Some(ActorStamp { field, name: caller.name().filter(|_| !caller.is_node())?.to_owned() })
     }
 

@@ -66,7 +66,8 @@ impl Api {
         peers: &Arc<PeerPool>,
         stop: CancellationToken,
     ) {
-        let (nodes, front) = (|| Arc::clone(&planner.nodes), || Arc::clone(&planner.nodes.view().front));
+        let nodes = || Arc::clone(&planner.nodes);
+        let front = || Arc::clone(&planner.nodes.view().front);
         let services = Arc::clone(self.services.get_or_init(|| {
             Arc::new(Services {
                 cluster_id: config.cluster.id,

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn an_anonymous_flood_is_counted_but_neither_fills_the_log_nor_hides_a_user() {
-        let (attempts, mut log) = (Attempts::default(), Vec::new());
+        let attempts = Attempts::default();
+        let mut log = Vec::new();
         for _ in 0..1_000 {
             drop(attempts.begin("freeze"));
             flush(&attempts, &mut log);

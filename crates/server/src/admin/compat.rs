@@ -82,7 +82,8 @@ pub(super) async fn unfreeze(call: Call) -> Reply<CompatVersion> {
 }
 
 async fn execute(call: &Call, kind: CatalogCommandKind) -> Result<v1::CompatResponse, Error> {
-    let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
+    let request_id = call.request_id.clone();
+    let actor = call.actor.clone();
     call.services
         .compat
         .execute(v1::CompatRequest { request_id, actor, timeout_ms: TIMEOUT_MS, version_only: false }, kind)
@@ -90,7 +91,8 @@ async fn execute(call: &Call, kind: CatalogCommandKind) -> Result<v1::CompatResp
 }
 
 fn respond(call: &Call, result: Result<v1::CompatResponse, Error>) -> Reply<CompatVersion> {
-    let (last_known, view) = (&call.services.last_known, call.services.nodes.view());
+    let last_known = &call.services.last_known;
+    let view = call.services.nodes.view();
     let response = result.map_err(|error| ApiError::from(error).with_last_known(last_known.get(view)))?;
     let state = CompatVersion::from(response);
     last_known.set(view, state.clone());

@@ -84,7 +84,8 @@ fn status_of(error: &Error) -> StatusCode {
 
 impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
-        let (status, reason) = (status_of(&error), error.name());
+        let status = status_of(&error);
+        let reason = error.name();
         let certainty = if error.is_unknown() { "unknown" } else { "definite" };
         let message = error.message[..error.message.floor_char_boundary(MESSAGE_BYTES)].to_owned();
         let detail = error.detail().and_then(Detail::name);
@@ -146,7 +147,8 @@ mod tests {
     fn a_definite_error_has_the_same_class_and_message_as_over_grpc() {
         for reason in Reason::ALL {
             let error = Error::definite(*reason, "€".repeat(MESSAGE_BYTES));
-            let (grpc, http) = (drover_wire::error_to_status(&error), ApiError::from(error));
+            let grpc = drover_wire::error_to_status(&error);
+            let http = ApiError::from(error);
             let status = match format!("{:?}", grpc.code()).as_str() {
                 "InvalidArgument" | "OutOfRange" => 400,
                 "NotFound" => 404,

@@ -112,7 +112,8 @@ impl AdminServer {
         };
         let port = ingress.transient_port("admin", ConnectionLimits::of_process().admin);
         let router = router::build(Probes { readiness, metrics }, self.api.as_ref());
-        let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stopping = CancellationToken::new();
         let accepting = async {
             loop {
                 let stream = accept(&self.listener).await;
@@ -160,7 +161,8 @@ async fn serve_connection(
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(Arc::clone(&info));
         request.extensions_mut().insert(Arc::clone(&slot));
-        let (checked, router) = (tls.check_transport(&info, request.uri().path()), router.clone());
+        let checked = tls.check_transport(&info, request.uri().path());
+        let router = router.clone();
         let flow = flow.clone();
         async move {
             let response = match checked {

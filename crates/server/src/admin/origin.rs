@@ -135,7 +135,8 @@ mod tests {
     #[test]
     fn a_host_is_an_address_or_a_known_name() {
         let policy = OriginPolicy { hosts: vec!["db.example".to_owned()], ..OriginPolicy::default() };
-        let (info, certified) = (from("127.0.0.1:1", true, true), ["*.pods.example".to_owned()]);
+        let info = from("127.0.0.1:1", true, true);
+        let certified = ["*.pods.example".to_owned()];
         let passes = |pairs: &[(&str, &str)]| policy.check(&info, &headers(pairs), &certified).is_ok();
         for good in ["localhost:7401", "192.0.2.1", "[::1]:7401", "DB.example.:80", "a.pods.example"] {
             assert!(passes(&[("host", good)]), "{good}");

@@ -66,7 +66,8 @@ async fn route(
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
     let (mut head, body) = request.into_parts();
-    let (mut admitted, follower) = (admit(slot, &head).await?, follower_epoch(&head.headers)?);
+    let mut admitted = admit(slot, &head).await?;
+    let follower = follower_epoch(&head.headers)?;
     if let Some(session) = &admitted.session {
         check_open(session, head.uri.path()).map_err(|error| error_to_status(&error))?;
     }

@@ -90,7 +90,9 @@ async fn run(connection: &Arc<Connection>, socket: Socket, slot: Arc<Slot>, stop
     let opened = tokio::time::timeout(server.http.handshake_timeout, handshake(&server.tls, socket)).await;
     let (stream, info) = opened.inspect_err(|_| slot.record_close("handshake_timeout"))??;
     let _counted = (!info.is_tls).then(|| server.front.metrics().tls.plaintext());
-    let (mut http2, pings, connection) = (server.http.http2.clone(), PingTimer::default(), Arc::clone(connection));
+    let mut http2 = server.http.http2.clone();
+    let pings = PingTimer::default();
+    let connection = Arc::clone(connection);
     http2.timer(pings.clone());
     serve_http(stream, Version::Http2(http2), Box::new(Calls { connection, slot, pings, info }), stop).await
 }

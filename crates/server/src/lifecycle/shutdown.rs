@@ -66,7 +66,8 @@ impl Shutdown {
             flag::register(number, signalled.clone())?;
         }
         for (kind, name) in [(SignalKind::terminate(), "SIGTERM"), (SignalKind::interrupt(), "SIGINT")] {
-            let (mut signals, trigger) = (signal(kind)?, shutdown.trigger());
+            let mut signals = signal(kind)?;
+            let trigger = shutdown.trigger();
             tokio::spawn(async move {
                 while signals.recv().await.is_some() {
                     tracing::info!(signal = name, "shutdown requested; a second signal exits without draining");

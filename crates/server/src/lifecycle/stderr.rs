@@ -97,7 +97,8 @@ fn write_now(line: &[u8]) -> bool {
 }
 
 fn write_queued() {
-    let (mut queue, mut reported) = (QUEUE.lock(), 0);
+    let mut queue = QUEUE.lock();
+    let mut reported = 0;
     loop {
         let Some(line) = queue.lines.pop_front() else {
             queue.is_behind = false;

@@ -32,7 +32,8 @@ impl<S: Subscriber> Layer<S> for KeepWarnings {
         if *event.metadata().level() > Level::WARN {
             return;
         }
-        let (statement, line) = (event.metadata().callsite(), format(event));
+        let statement = event.metadata().callsite();
+        let line = format(event);
         let mut recent = RECENT.lock();
         if let Some(oldest) =
             (0..recent.len()).rev().filter(|at| recent[*at].0 == statement).nth(LINES_PER_STATEMENT - 1)
@@ -44,7 +45,8 @@ impl<S: Subscriber> Layer<S> for KeepWarnings {
 }
 
 fn format(event: &Event<'_>) -> String {
-    let (source, time) = (event.metadata(), humantime::format_rfc3339_millis(SystemTime::now()));
+    let source = event.metadata();
+    let time = humantime::format_rfc3339_millis(SystemTime::now());
     let mut line = format!("{time} {} {}:", source.level(), source.target());
     // A library may print whole log entries.
     if !source.target().starts_with("drover") {

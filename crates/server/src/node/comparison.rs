@@ -29,11 +29,13 @@ const MAX_SILENCE: Duration = Duration::from_secs(5);
 
 /// Compares each group once per `interval`, if that is not zero.
 pub async fn run(interval: Duration, coordinator: Arc<Coordinator>, wall: Arc<dyn WallClock>) {
-    let (dispatcher, started) = (coordinator.dispatcher(), Instant::now());
+    let dispatcher = coordinator.dispatcher();
+    let started = Instant::now();
     let cores = std::thread::available_parallelism().ok().filter(|_| !drover_seams::is_simulated());
     let per_span = interval / (SPANS_PER_CORE * cores.map_or(1, |cores| cores.get().min(MAX_CORES) as u32));
     // A pass that ended without a voter is due at once, as is a span that timed out. Both wait, as a first pass does.
-    let (mut rests_until, delay) = (BTreeMap::new(), interval / 24);
+    let mut rests_until = BTreeMap::new();
+    let delay = interval / 24;
     while !interval.is_zero() {
         let mut pause = (interval / 4).clamp(Duration::from_millis(50), Duration::from_secs(10));
         rests_until.retain(|_, until| *until > Instant::now());
@@ -41,7 +43,9 @@ pub async fn run(interval: Duration, coordinator: Arc<Coordinator>, wall: Arc<dy
             let Some(group) = dispatcher.directory().running(id).filter(|group| leads_majority(group)) else {
                 continue;
             };
-            let (before, now_ms, began) = (group.fsm().comparison(), wall.now().unix_ms(), Instant::now());
+            let before = group.fsm().comparison();
+            let now_ms = wall.now().unix_ms();
+            let began = Instant::now();
             let is_due = match before == Comparison::default() {
                 true => started.elapsed() >= delay,
                 false => before.disputed_in.is_some() || now_ms.abs_diff(before.compared_ms) >= millis(interval),
@@ -90,9 +94,11 @@ async fn compare(
 /// Makes the replicas hash the next span. Returns `None` if a voter that is up gives no digest, or the voters change.
 async fn collect(dispatcher: &Dispatcher, group: &Group, before: &Comparison, deadline: Instant) -> Option<Round> {
     let membership = || group.raft().metrics().borrow_watched().membership_config.clone();
-    let (stored, mut round) = (membership(), Round::default());
+    let stored = membership();
+    let mut round = Round::default();
     let [voters] = &stored.membership().get_joint_config()[..] else { return None };
-    (round.membership, round.voters) = (stored.log_id().as_ref()?.index, voters.len());
+    round.membership = stored.log_id().as_ref()?.index;
+    round.voters = voters.len();
     round.index = group.take_digest(&Command::DigestSpan(before.cursor.clone()), deadline).await.ok()?;
     round.next = group.fsm().span_digest(round.index).await?.1;
     for node in voters {

@@ -28,7 +28,9 @@ pub struct DirectoryMonitor {
 impl DirectoryMonitor {
     /// Runs until the node must stop, or until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        let (started, mut stores, mut has_owner) = (Instant::now(), Finding::default(), false);
+        let started = Instant::now();
+        let mut stores = Finding::default();
+        let mut has_owner = false;
         while !self.reversion.is_reported() {
             tokio::time::sleep(POLL_INTERVAL).await;
             let this = Arc::clone(&self);

@@ -82,7 +82,8 @@ impl Node {
         let (drained, zones) = tokio::join!(self.drained_nodes(), self.preferred_nodes());
         // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
         let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
-        let (preferred, zones_end) = (&staying - &drained, Instant::now() + ZONES_TIMEOUT);
+        let preferred = &staying - &drained;
+        let zones_end = Instant::now() + ZONES_TIMEOUT;
         for zone in zones {
             let Some(left) = zones_end.checked_duration_since(Instant::now()) else { break };
             self.replicas.transfer_leadership(Successors::Staying(&(&preferred & &zone)), left).await;

@@ -20,7 +20,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Identifies a new run of the node.
 pub fn identify(data: &DataDir) -> IdentifyRequest {
     let me = data.identity();
-    let (cluster_id, store_id) = (Bytes::copy_from_slice(&me.cluster.0), Bytes::copy_from_slice(&me.store.0));
+    let cluster_id = Bytes::copy_from_slice(&me.cluster.0);
+    let store_id = Bytes::copy_from_slice(&me.store.0);
     IdentifyRequest { cluster_id, node_id: me.node.0, store_id, process: rand::random(), stamp: 0 }
 }
 

@@ -253,7 +253,8 @@ mod tests {
     async fn a_stopped_tracker_refuses_new_rpcs_and_waits_for_running_ones() {
         let stop = CancellationToken::new();
         let rpcs = RpcTracker::new(stop.clone());
-        let (first, second) = (rpcs.enter().unwrap(), rpcs.enter().unwrap());
+        let first = rpcs.enter().unwrap();
+        let second = rpcs.enter().unwrap();
         stop.cancel();
         assert!(rpcs.enter().is_err());
         for inside in [first, second] {

@@ -19,7 +19,8 @@ pub async fn serve(
     budget: &Budget,
     request: v1::GroupRequest,
 ) -> Result<(v1::GroupResponse, Charge), Error> {
-    let (requests, responses) = (&budget.peer_requests, &budget.peer_responses);
+    let requests = &budget.peer_requests;
+    let responses = &budget.peer_responses;
     let _request = match request.encoded_len() {
         bytes @ ..=SMALL_BYTES => requests.force(bytes),
         bytes => requests.try_charge(bytes).ok_or_else(|| requests.refuse())?,
@@ -29,7 +30,8 @@ pub async fn serve(
         let charge = responses.force(response.encoded_len());
         return Ok((response, charge));
     };
-    let (arrived, reservation) = (Instant::now(), Reservation::new(responses, signature));
+    let arrived = Instant::now();
+    let reservation = Reservation::new(responses, signature);
     loop {
         // Leave half of the time for the transfer, or a full queue would send only responses that arrive too late.
         reservation.ready(arrived + Duration::from_millis(u64::from(request.timeout_ms / 2))).await?;

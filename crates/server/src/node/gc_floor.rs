@@ -23,7 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub fn source(coordinator: Arc<Coordinator>, gate: VersionGate, options: &GroupOptions) -> FloorSource {
     let slack = options.housekeeping_interval.min(options.retention / 10);
     Arc::new(move |wanted, deadline| {
-        let (coordinator, gate) = (Arc::clone(&coordinator), gate.clone());
+        let coordinator = Arc::clone(&coordinator);
+        let gate = gate.clone();
         async move {
             // The catalog of an old cluster may have no floor, and refuses to store one until its version has risen.
             if tokio::time::timeout_at(deadline.into(), gate.opened()).await.is_err() {

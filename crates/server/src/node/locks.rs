@@ -22,7 +22,8 @@ pub async fn sweep_loop(coordinator: Arc<Coordinator>, lock_ttl: Duration, stop:
         }
         // Sweep concurrently, so that one blocked group does not delay the others.
         let rounds = coordinator.led_here().into_iter().map(|(id, group)| {
-            let (coordinator, mut sweep) = (Arc::clone(&coordinator), sweeps.remove(&id).unwrap_or_default());
+            let coordinator = Arc::clone(&coordinator);
+            let mut sweep = sweeps.remove(&id).unwrap_or_default();
             async move {
                 let deadline = Instant::now() + SWEEP_TIMEOUT;
                 if let Err(error) = coordinator.run_lock_sweep(&group, &mut sweep, deadline).await {

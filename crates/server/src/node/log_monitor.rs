@@ -49,7 +49,9 @@ pub struct LogMonitor {
 impl LogMonitor {
     /// Runs until the node must stop, or until it is dropped.
     pub async fn run(self: Arc<Self>) {
-        let (started, mut directory, mut files) = (Instant::now(), Finding::default(), Finding::default());
+        let started = Instant::now();
+        let mut directory = Finding::default();
+        let mut files = Finding::default();
         let mut has_outdated_copies = false;
         loop {
             sleep(POLL_INTERVAL).await;
@@ -95,7 +97,9 @@ impl LogMonitor {
 
     /// Purges and rewrites the log until that succeeds, or until the suspected files pass a check.
     async fn rewrite(self: &Arc<Self>, why: &str, grade: Grade) -> Action {
-        let (started, mut entries, mut attempts) = (Instant::now(), Finding::default(), 0);
+        let started = Instant::now();
+        let mut entries = Finding::default();
+        let mut attempts = 0;
         let mut unreadable = BTreeSet::new();
         loop {
             let is_purged = self.purge_all(&unreadable).await;

@@ -31,7 +31,8 @@ pub(crate) struct Member {
 impl Member {
     /// Resumes a saved dispute, so it must run before `front` receives requests.
     pub fn new(data: &DataDir, record: Option<StartRecord>, front: Arc<Front>) -> Arc<Self> {
-        let (cluster, root) = (data.identity().cluster, data.root().to_owned());
+        let cluster = data.identity().cluster;
+        let root = data.root().to_owned();
         let member = Self { cluster, root, record: record.map(Mutex::new), front };
         if member.role() == Some(Role::Disputed) {
             member.refuse_clients();

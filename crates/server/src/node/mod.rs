@@ -151,11 +151,13 @@ pub(crate) async fn run_node(
     environment: Environment,
 ) -> Result<Stopped, NodeError> {
     let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
-    let (started, version) = (Instant::now(), build::version().map_err(NodeError::Failed)?);
+    let started = Instant::now();
+    let version = build::version().map_err(NodeError::Failed)?;
     let following =
         Arc::clone(&ports.tls).follow_changes(config.node.id, data.root().into(), Arc::clone(&ports.ingress));
     spawn_until(&ports.stop, following);
-    let (process, addresses) = (duplicate::identify(&data), data.known_nodes());
+    let process = duplicate::identify(&data);
+    let addresses = data.known_nodes();
     if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
         duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
     }
@@ -210,7 +212,8 @@ pub(crate) async fn run_node(
     let routes = RouteCache::unknown();
     let configured = config.bootstrap.nodes.iter().map(|node| node.id).filter(|node| *node != config.node.id).collect();
     let topology = TopologyCache::new(Arc::clone(&directory), Arc::clone(&peers), configured);
-    let (cluster, replica_is_current) = (config.cluster.id, Arc::default());
+    let cluster = config.cluster.id;
+    let replica_is_current = Arc::default();
     let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current, dialer };
     let clock = NodeClock::new(millis(config.oracle.max_clock_step), Arc::clone(&wall));
     let service = PeerService::new(
@@ -327,9 +330,11 @@ pub(crate) async fn run_node(
     )?;
 
     spawn_until(&stop, gate.clone().then(sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers))));
-    let (interval, coordinator) = (config.storage.scrub_interval, Arc::clone(front.coordinator()));
+    let interval = config.storage.scrub_interval;
+    let coordinator = Arc::clone(front.coordinator());
     spawn_until(&stop, gate.clone().then(comparison::run(interval, coordinator, Arc::clone(&wall))));
-    let (allowed, exposed) = (identities::may_stamp(registered.clone(), gate.clone()), reversion.clone());
+    let allowed = identities::may_stamp(registered.clone(), gate.clone());
+    let exposed = reversion.clone();
     let distrust = move |why: String| exposed.give_up_outdated_log(&why);
     let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
     let directories = DirectoryMonitor {
@@ -373,12 +378,16 @@ pub(crate) async fn run_node(
         stores_in_step,
         sole_founder: member.role().is_some_and(|role| role != Role::Joiner),
     };
-    let (replaced, pool) = (parts.peers.replaced(), Arc::clone(&parts.peers));
+    let replaced = parts.peers.replaced();
+    let pool = Arc::clone(&parts.peers);
     let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
     spawn_until(&stop, version_floor.follow(Arc::clone(front.coordinator()), replicas.on_cluster_version()));
     let opening = {
-        let (config, nodes, peers) = (config.clone(), Arc::clone(&nodes), Arc::clone(&pool));
-        let (ingress, replicas) = (Arc::clone(&ingress), Arc::clone(&replicas));
+        let config = config.clone();
+        let nodes = Arc::clone(&nodes);
+        let peers = Arc::clone(&pool);
+        let ingress = Arc::clone(&ingress);
+        let replicas = Arc::clone(&replicas);
         async move {
             upgrade::wait(nodes.view(), raise_version).await?;
             replicas.persist_spans();
@@ -394,7 +403,8 @@ pub(crate) async fn run_node(
     let me = config.advertised_grpc().as_str().to_owned();
     spawn_until(&stop, saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data)));
     tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
-    let (coordinator, newest) = (Arc::clone(front.coordinator()), caches.topology.subscribe());
+    let coordinator = Arc::clone(front.coordinator());
+    let newest = caches.topology.subscribe();
     spawn_until(&stop, identities::learn(coordinator, Arc::clone(&pool), newest));
     let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
     let local = Arc::clone(&replicas);

@@ -68,8 +68,10 @@ impl PeerService {
         snapshots: PathBuf,
         clock: Arc<NodeClock>,
     ) -> Arc<Self> {
-        let (endpoints, oracle) = (RwLock::default(), RwLock::default());
-        let (node, calls) = (peers.options().node_id, TaskTracker::new());
+        let endpoints = RwLock::default();
+        let oracle = RwLock::default();
+        let node = peers.options().node_id;
+        let calls = TaskTracker::new();
         Arc::new(Self { node, peers, directory, routes, endpoints, oracle, disk, snapshots, clock, budget, calls })
     }
 
@@ -258,14 +260,14 @@ impl NodeService for PeerService {
         if self.disk.borrow().full {
             return Err(disk_full());
         }
-        let (group, id) =
-            (self.directory.serving(GroupId(request.group_id))?, table::decode_id(request.file).map_err(invalid)?);
+        let group = self.directory.serving(GroupId(request.group_id))?;
+        let id = table::decode_id(request.file).map_err(invalid)?;
         Ok(v1::WriteTableResponse { received_bytes: group.write_table_part(id, request.offset, request.data).await? })
     }
 
     async fn read_table(&self, request: v1::ReadTableRequest) -> Result<v1::ReadTableResponse, Error> {
-        let (group, id) =
-            (self.directory.serving(GroupId(request.group_id))?, table::decode_id(request.file).map_err(invalid)?);
+        let group = self.directory.serving(GroupId(request.group_id))?;
+        let id = table::decode_id(request.file).map_err(invalid)?;
         Ok(v1::ReadTableResponse { data: group.read_table_part(id, request.offset, request.entry_index).await? })
     }
 
@@ -325,7 +327,8 @@ impl OracleNetwork for OraclePeers {
         spacing: Spacing,
         deadline: Instant,
     ) -> BoxFuture<'_, Result<Issued, Error>> {
-        let (peers, deadline) = (&self.peers, deadline.into());
+        let peers = &self.peers;
+        let deadline = deadline.into();
         let request =
             v1::TimestampRequest { count, consecutive: spacing == Spacing::Consecutive, ..Default::default() };
         async move {

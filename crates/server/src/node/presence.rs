@@ -76,7 +76,8 @@ impl Announcement {
         super::duplicate::refuse(&self.process, self.view.tls.dialer(), &self.seeds).await?;
         let mut last = Error::definite(Reason::Unavailable, "no other node is configured");
         // Another cluster may have reused a seed's address. That is fatal only if it is true of every seed.
-        let (mut foreign, mut others) = (None, 0);
+        let mut foreign = None;
+        let mut others = 0;
         let seeds = all_addresses(self.view.tls.dialer(), &self.seeds).await;
         for (dialer, seed) in &seeds {
             let request = v1::RegisterNodeRequest {
@@ -190,7 +191,8 @@ fn next_action(registered: bool, error: Option<&Error>) -> Next {
 /// Registers the node, sets `known` on success, and sends heartbeats. Returns only if the cluster rejects the node
 /// permanently.
 pub async fn announce(me: Announcement, known: watch::Sender<bool>) -> Error {
-    let (mut registered, mut is_rising) = (false, true);
+    let mut registered = false;
+    let mut is_rising = true;
     let actor = format!("node {}", me.view.node);
     loop {
         let kind = match registered {

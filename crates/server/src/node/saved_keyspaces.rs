@@ -13,9 +13,11 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Saves the keyspaces whenever they change. Runs until it is dropped.
 pub async fn persist(routes: Arc<RouteCache>, data: Arc<DataDir>) {
-    let (mut versions, mut saved) = (routes.versions(), CatalogVersion::default());
+    let mut versions = routes.versions();
+    let mut saved = CatalogVersion::default();
     while versions.wait_for(|_| routes.current().keyspaces().version() > saved).await.is_ok() {
-        let (data, known) = (Arc::clone(&data), Arc::clone(routes.current().keyspaces()));
+        let data = Arc::clone(&data);
+        let known = Arc::clone(routes.current().keyspaces());
         let written = blocking::aside(move || keyspaces::advance(data.root(), &known).map(|()| known.version())).await;
         match written.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(version) => saved = version,

@@ -127,7 +127,8 @@ impl Scrubber {
     }
 
     fn most_overdue(&self) -> Option<(u64, u64)> {
-        let (all, now_ms) = (self.progress.lock(), self.now_ms());
+        let all = self.progress.lock();
+        let now_ms = self.now_ms();
         let due = all.iter().filter_map(|(group, one)| Some((one.due(self.interval_ms, now_ms)?, *group, one.replica)));
         let is_ready = |group| if group == LOG { !is_simulated() } else { self.sound(group).is_some() };
         due.filter(|(_, group, _)| is_ready(*group)).min().map(|(_, group, replica)| (group, replica))
@@ -182,7 +183,8 @@ impl Scrubber {
     async fn verify_log_file(self: &Arc<Self>, file: LogFile) -> io::Result<()> {
         let mut content = Vec::with_capacity(file.bytes);
         while content.len() < file.bytes {
-            let (path, range) = (file.path.clone(), content.len()..file.bytes.min(content.len() + disk::READ_BYTES));
+            let path = file.path.clone();
+            let range = content.len()..file.bytes.min(content.len() + disk::READ_BYTES);
             self.pace(range.len()).await;
             content.extend(self.aside(move |_| disk::read(&path, range)).await?);
         }

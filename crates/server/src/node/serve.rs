@@ -96,8 +96,8 @@ pub fn start(
     };
     let build_error = |error| NodeError::Failed(format!("the reflection service cannot be built: {error}"));
     // Older clients support only v1alpha reflection.
-    let (reflection, reflection_alpha) =
-        (described().build_v1().map_err(build_error)?, described().build_v1alpha().map_err(build_error)?);
+    let reflection = described().build_v1().map_err(build_error)?;
+    let reflection_alpha = described().build_v1alpha().map_err(build_error)?;
     let transactions = TransactionsService { slow_client_timeout: config.server.slow_client_timeout };
     let routes = Routes::new(kv)
         .add_service(AuthServer::new(AuthService(Arc::clone(&front), Arc::clone(ingress.authority()))))
@@ -126,7 +126,8 @@ pub fn start(
 
 /// Registers samplers that copy each component's statistics into the metrics before a scrape.
 pub fn export(view: &NodeView, log: &Arc<NodeLog>, peers: &Arc<PeerPool>) {
-    let (metrics, clock) = (view.front.metrics(), Arc::clone(&view.clock));
+    let metrics = view.front.metrics();
+    let clock = Arc::clone(&view.clock);
     metrics.on_scrape(move |metrics| {
         follow_total(&metrics.clock.refused, clock.refused());
         let lead_ms = clock.highest().physical().unix_ms().saturating_sub(clock.wall().unix_ms());
@@ -136,11 +137,13 @@ pub fn export(view: &NodeView, log: &Arc<NodeLog>, peers: &Arc<PeerPool>) {
             metrics.clock.ahead_seconds.set(ahead_ms as f64 / 1e3);
         }
     });
-    let (disk, stalled) = (view.disk.clone(), view.disk_stalled.clone());
+    let disk = view.disk.clone();
+    let stalled = view.disk_stalled.clone();
     metrics.on_scrape(move |metrics| metrics.disk.set(*disk.borrow()));
     metrics.on_scrape(move |metrics| metrics.disk_stalled.set((*stalled.borrow()).into()));
     metrics.on_scrape(|metrics| follow_total(&metrics.dropped_log_lines, dropped_log_lines()));
-    let (directory, strays) = (Arc::clone(&view.directory), Strays::default());
+    let directory = Arc::clone(&view.directory);
+    let strays = Strays::default();
     metrics.on_scrape(move |metrics| {
         follow_total(&metrics.failed_drivers, directory.jobs().failed_drivers());
         // A group whose replicas are all down has no other series to alert on.
@@ -179,7 +182,8 @@ pub fn export(view: &NodeView, log: &Arc<NodeLog>, peers: &Arc<PeerPool>) {
         follow_total(&metrics.raftlog.bytes, stats.written_bytes);
         follow_micros(&metrics.raftlog.write_seconds, stats.write_micros);
     });
-    let (peers, exported) = (Arc::clone(peers), Mutex::new(BTreeSet::new()));
+    let peers = Arc::clone(peers);
+    let exported = Mutex::new(BTreeSet::new());
     metrics.on_scrape(move |metrics| {
         let known = peers.stats();
         let now: BTreeSet<NodeId> = known.iter().map(|(node, _)| *node).collect();

@@ -45,7 +45,9 @@ pub fn start(
     peers.serve_port(PORT, move |leader, notices| {
         Box::pin(std::future::ready(Ok(asked.upgrade().and_then(|directory| answer(&directory, leader, notices)))))
     });
-    let (idle_after, heartbeat, timeout) = (config.raft.idle_after, config.raft.heartbeat, config.raft.election_min);
+    let idle_after = config.raft.idle_after;
+    let heartbeat = config.raft.heartbeat;
+    let timeout = config.raft.election_min;
     // Health and repair expect a follower to respond every few seconds, however long the election timeout is.
     let interval = timeout.min(heartbeat.max(Duration::from_secs(1)));
     async move {
@@ -64,7 +66,8 @@ pub fn start(
 
 /// Returns the sleeping leaders by follower. The default group issues timestamps, so it never sleeps.
 fn poll(directory: &GroupDirectory, idle_after: Duration) -> BTreeMap<NodeId, BTreeMap<u64, Position>> {
-    let (now, mut all) = (Instant::now(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    let now = Instant::now();
+    let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (id, group) in directory.all_running() {
         if id != GroupId::DEFAULT
             && let Some(((term, applied), followers)) = group.poll_sleep(idle_after, now)
@@ -92,7 +95,8 @@ async fn send(directory: Arc<GroupDirectory>, peers: Arc<PeerPool>, node: NodeId
 
 fn answer(directory: &GroupDirectory, leader: NodeId, notices: Bytes) -> Option<Bytes> {
     let Notices { groups, interval_ms } = Notices::decode(notices).ok()?;
-    let (now, interval) = (Instant::now(), Duration::from_millis(interval_ms.into()));
+    let now = Instant::now();
+    let interval = Duration::from_millis(interval_ms.into());
     let groups = groups.into_iter().filter_map(|(id, theirs)| {
         let group = directory.running(GroupId(id)).filter(|group| !group.is_withdrawn())?;
         let (term, applied) = group.notice(leader, theirs.term, interval, now);

@@ -34,7 +34,8 @@ impl StallMonitor {
     }
 
     async fn poll(&self, probe: &watch::Sender<Option<u64>>) {
-        let (mut log, mut stores) = (Outstanding::default(), Outstanding::default());
+        let mut log = Outstanding::default();
+        let mut stores = Outstanding::default();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let stalled =

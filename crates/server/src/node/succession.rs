@@ -35,7 +35,9 @@ impl<R> Succession<R> {
 
     /// Tracks whether the planner's repair is stuck. Runs until it is dropped.
     pub async fn follow(self) {
-        let (mut topology, mut idle, mut before) = (self.view.topology.subscribe(), Duration::ZERO, Arc::default());
+        let mut topology = self.view.topology.subscribe();
+        let mut idle = Duration::ZERO;
+        let mut before = Arc::default();
         while topology.wait_for(|known| inherited(known, &self.view).next().is_some()).await.is_ok() {
             // If the catalog is unavailable, leave `is_stuck` unchanged: the cluster cannot afford to lose another node
             // anyway.
@@ -57,7 +59,8 @@ impl<R> Succession<R> {
 
 impl<R: Readiness> Readiness for Succession<R> {
     fn checks(&self) -> Vec<Check> {
-        let (mut checks, topology) = (self.checks.checks(), self.view.topology.current());
+        let mut checks = self.checks.checks();
+        let topology = self.view.topology.current();
         let left: Vec<_> = inherited(&topology, &self.view).collect();
         if let Some((old, _)) = left.first().filter(|_| !self.is_stuck.load(Ordering::Relaxed)) {
             let detail =

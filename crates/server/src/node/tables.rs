@@ -72,7 +72,8 @@ impl TableFetcher {
 
     async fn fetch(&self, leader: NodeId, id: TableId, entry_index: u64) -> Result<(), Error> {
         let _alone = self.fetching.lock().await;
-        let (group_id, file) = (self.group.id().0, Some(table::encode_id(id)));
+        let group_id = self.group.id().0;
+        let file = Some(table::encode_id(id));
         let mut offset = self.group.fsm().tables().keep_through(id, entry_index);
         while offset < id.bytes {
             if self.disk.borrow().exhausted {
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn entries_that_come_every_ten_seconds_are_refused_again() {
-        let (first, mut period_start) = (Instant::now(), None);
+        let first = Instant::now();
+        let mut period_start = None;
         let mut seconds = vec![0, 1, 3, 13, 23, 24, 25, 35, 45];
         seconds.retain(|second| refuses_at(first + Duration::from_secs(*second), &mut period_start));
         assert_eq!(seconds, [0, 1, 23, 24, 45]);

@@ -33,7 +33,8 @@ impl NodeTimestamps {
         spacing: Spacing,
         deadline: Instant,
     ) -> impl Future<Output = Result<Issued, Error>> + use<> {
-        let (clock, last_fenced) = (Arc::clone(&self.clock), Arc::clone(&self.last_fenced));
+        let clock = Arc::clone(&self.clock);
+        let last_fenced = Arc::clone(&self.last_fenced);
         self.oracle.request(count, spacing, deadline).inspect_ok(move |issued| {
             clock.observe(issued.first);
             if issued.is_fenced {

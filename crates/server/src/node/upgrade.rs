@@ -93,10 +93,12 @@ async fn read(view: &NodeView) -> Standing {
 /// Lifts a freeze that the leader confirms. A stale replica may show an old one, while the cluster has a later freeze at the
 /// baseline or above, which must stay.
 async fn unfreeze(view: &NodeView) {
-    let (coordinator, deadline) = (view.front.coordinator(), Instant::now() + CATALOG_TIMEOUT);
+    let coordinator = view.front.coordinator();
+    let deadline = Instant::now() + CATALOG_TIMEOUT;
     let lifting = async {
         if drover_front::source::read_version(coordinator, deadline).await? < Some(BASELINE) {
-            let (id, actor) = (RequestId(rand::random()), format!("node {}", view.node));
+            let id = RequestId(rand::random());
+            let actor = format!("node {}", view.node);
             coordinator.change_catalog(id, actor, CatalogCommandKind::Unfreeze, deadline).await?;
         }
         Ok::<_, Error>(())

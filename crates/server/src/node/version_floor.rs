@@ -46,7 +46,8 @@ impl VersionFloor {
 
     /// The floor of one group. The default group reads its own catalog, because a poll needs that group's majority.
     pub fn of(&self, group: GroupId, fsm: &FsmHandle) -> impl Fn() -> Version + Send + Sync + use<> {
-        let (polled, catalog) = (Arc::clone(&self.0), fsm.catalog());
+        let polled = Arc::clone(&self.0);
+        let catalog = fsm.catalog();
         move || match group {
             GroupId::DEFAULT => catalog.borrow().meta().and_then(|meta| meta.cluster_version).unwrap_or_default(),
             _ => *polled.lock(),

@@ -11,12 +11,14 @@ pub(crate) struct ActivityService;
 #[tonic::async_trait]
 impl Activity for ActivityService {
     async fn list_slow(&self, request: Request<v1::ListSlowRequest>) -> Reply<v1::ListSlowResponse> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         respond(session.list_slow(request.into_inner(), timeout).await)
     }
 
     async fn list_clients(&self, request: Request<v1::ListClientsRequest>) -> Reply<v1::ListClientsResponse> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         respond(session.list_clients(timeout).await)
     }
 }

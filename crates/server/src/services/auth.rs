@@ -170,26 +170,30 @@ impl Auth for AuthService {
     }
 
     async fn change_user(&self, request: Request<v1::ChangeUserRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let command = decode_user_change(&request).map_err(Error::from);
         respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
     }
 
     async fn change_role(&self, request: Request<v1::ChangeRoleRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let command = decode_role_change(&request).map_err(Error::from);
         respond(self.change(caller, command, &request.request_id, request.timeout_ms).await)
     }
 
     async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateTokenResponse> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let (bearer, token) = token::generate(&request.user);
         let issued = self.issue(caller, &request, bearer).await;
         respond(issued.map(|info| v1::CreateTokenResponse { token, info: Some(info) }))
     }
 
     async fn create_access_key(&self, request: Request<v1::CreateTokenRequest>) -> Reply<v1::CreateAccessKeyResponse> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let issuing = async {
             let (bearer, secret) = self.1.generate_access_key(&request.user)?;
             Ok(v1::CreateAccessKeyResponse { secret, info: Some(self.issue(caller, &request, bearer).await?) })
@@ -206,7 +210,8 @@ impl Auth for AuthService {
     }
 
     async fn extend_token(&self, request: Request<v1::ExtendTokenRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let changed = self.change(caller, extension(&request), &request.request_id, request.timeout_ms).await;
         respond(changed.map_err(|error| naming(&request.id, error)))
     }
@@ -216,12 +221,14 @@ impl Auth for AuthService {
     }
 
     async fn import_tokens(&self, request: Request<v1::ImportTokensRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         respond(self.change(caller, import(request.tokens), &request.request_id, request.timeout_ms).await)
     }
 
     async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Reply<v1::AccessChanged> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let changed = self.change(caller, revocation(&request.id), &request.request_id, request.timeout_ms).await;
         respond(changed.map_err(|error| naming(&request.id, error)))
     }

@@ -43,7 +43,8 @@ pub(super) fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error>
         Some(Keys::Range(range)) => Some(decode_key_range(Some(range))?),
         None => None,
     };
-    let (keyspace, resume) = (KeyspaceId(keyspace_id), (!resume.is_empty()).then_some(resume));
+    let keyspace = KeyspaceId(keyspace_id);
+    let resume = (!resume.is_empty()).then_some(resume);
     if rewind && resume.is_none() {
         return Err(invalid("rewind needs a token in resume"));
     }
@@ -51,7 +52,8 @@ pub(super) fn decode(request: v1::ReadFeedRequest) -> Result<FeedRequest, Error>
 }
 
 fn encode(FeedBatch { events, token, resolved, initial, created }: FeedBatch) -> v1::FeedBatch {
-    let (events, fragment) = (events.into_iter().map(encode_watch_event).collect(), token.is_none());
+    let events = events.into_iter().map(encode_watch_event).collect();
+    let fragment = token.is_none();
     v1::FeedBatch { events, token: token.unwrap_or_default(), resolved_ts: resolved.raw(), initial, fragment, created }
 }
 
@@ -75,7 +77,8 @@ impl FeedsService {
     }
 
     pub(crate) async fn list(&self, caller: &Caller, deadline: Instant) -> Result<v1::ListFeedsResponse, Error> {
-        let (coordinator, permissions) = (self.front.coordinator(), caller.current_permissions()?);
+        let coordinator = self.front.coordinator();
+        let permissions = caller.current_permissions()?;
         let (_, mut feeds) = coordinator.read_feeds(deadline).await?;
         feeds.retain(|feed| permissions.sees_all_feeds() || feed.name.owner == caller.name().unwrap_or_default());
         let mut response = v1::ListFeedsResponse { feeds: Vec::new(), max_lag_ms: self.max_lag.as_millis() as u64 };
@@ -148,7 +151,8 @@ impl Feeds for FeedsService {
     type ReadStream = ReplyStream<v1::FeedBatch>;
 
     async fn ack(&self, request: Request<v1::AckFeedRequest>) -> Reply<v1::AckFeedResponse> {
-        let (session, timeout) = (session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         respond(session.ack_feed(request.into_inner().token, timeout).await.map(|()| v1::AckFeedResponse {}))
     }
 

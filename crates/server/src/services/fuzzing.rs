@@ -99,7 +99,8 @@ pub fn unary_request(bytes: &[u8]) -> bool {
         12 => read(bytes, |request: v1::TxnStatusRequest| txn::id(&request.txn_id).is_ok()),
         13 => read(bytes, |request: v1::TxnResolveRequest| txn::id(&request.txn_id).is_ok()),
         14 => read(bytes, |request: v1::RegisterNodeRequest| {
-            let (id, actor) = (request.request_id.clone(), request.actor.clone());
+            let id = request.request_id.clone();
+            let actor = request.actor.clone();
             let kind = membership::registration(request.clone()).map(CatalogCommandKind::RegisterNode);
             same_cluster(&request.cluster_id) && is_change(&id, actor, kind)
         }),
@@ -112,7 +113,8 @@ pub fn unary_request(bytes: &[u8]) -> bool {
             is_change(&request.request_id, request.actor, Ok(kind))
         }),
         17 => read(bytes, |request: v1::AddReplicaRequest| {
-            let (group, node) = (GroupId(request.group_id), NodeId(request.node_id));
+            let group = GroupId(request.group_id);
+            let node = NodeId(request.node_id);
             is_change(&request.request_id, request.actor, Ok(CatalogCommandKind::AddReplica { group, node }))
         }),
         18 => read(bytes, |request: v1::RemoveReplicasRequest| {
@@ -142,7 +144,8 @@ pub fn unary_request(bytes: &[u8]) -> bool {
             true
         }),
         26 => read(bytes, |request: v1::StartSplitMigrationRequest| {
-            let (id, actor) = (request.request_id.clone(), request.actor.clone());
+            let id = request.request_id.clone();
+            let actor = request.actor.clone();
             // Assume that the route containing the split key is unbounded.
             is_change(
                 &id,
@@ -316,7 +319,9 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
     let options = || Some(v1::Options { idempotency_key: "id".into(), not_after: 1 << 40, ..v1::Options::default() });
     let range = || Some(v1::KeyRange { start: "a".into(), end: Some("b".into()) });
     let id = || Bytes::from_static(&[7; 16]);
-    let (key, actor, cluster_id) = (|| Bytes::from_static(b"k"), || "operator".to_owned(), CLUSTER.to_string());
+    let key = || Bytes::from_static(b"k");
+    let actor = || "operator".to_owned();
+    let cluster_id = CLUSTER.to_string();
     let put = v1::PutUpdate { value: "v".into(), ttl_ms: 6 };
     let mutation = v1::Mutation { key: key(), update: Some(v1::mutation::Update::Put(put.clone())) };
     let requests = [

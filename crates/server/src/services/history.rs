@@ -45,7 +45,8 @@ impl HistoryService {
         request: v1::ReleaseHoldRequest,
         deadline: Instant,
     ) -> Result<v1::ReleaseHoldResponse, Error> {
-        let (id, command) = (request_id(&request.request_id)?, HoldCommand::Release { name: request.name });
+        let id = request_id(&request.request_id)?;
+        let command = HoldCommand::Release { name: request.name };
         let reply = self.0.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline).await?;
         Ok(v1::ReleaseHoldResponse { released: has_changed(reply)? })
     }
@@ -63,7 +64,8 @@ impl HistoryService {
 pub(super) fn set_command(request: &v1::SetHoldRequest, now: Timestamp) -> Result<HoldCommand, Error> {
     let or_later = request.at == 0;
     let at = if or_later { now } else { issued(request.at, now)? };
-    let (name, keyspaces) = (request.name.clone(), request.keyspaces.clone());
+    let name = request.name.clone();
+    let keyspaces = request.keyspaces.clone();
     Ok(HoldCommand::Set { name, at, or_later, lease_ms: request.lease_ms, keyspaces })
 }
 

@@ -33,7 +33,8 @@ pub(super) fn record_command(request: v1::RecordBackupRequest, now: Timestamp) -
 }
 
 pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) -> Result<v1::BackupsChanged, Error> {
-    let (id, command) = (request_id(&request.request_id)?, HoldCommand::RetireRepository(request.repository));
+    let id = request_id(&request.request_id)?;
+    let command = HoldCommand::RetireRepository(request.repository);
     let reply = front.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline(request.timeout_ms)).await?;
     Ok(v1::BackupsChanged { changed: has_changed(reply)? })
 }

@@ -47,7 +47,8 @@ pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1
 }
 
 pub(super) async fn record(front: &Front, session: &Session, request: v1::RecordDescentRequest) -> Result<(), Error> {
-    let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
+    let id = request_id(&request.request_id)?;
+    let deadline = deadline(request.timeout_ms);
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
     require_version(front, features::HISTORY_IDS, deadline).await?;
     authorize(front, session, &command, deadline).await?;

@@ -79,7 +79,8 @@ impl MergeService {
         request: &v1::AdvanceMergeRequest,
         deadline: Instant,
     ) -> Result<v1::AdvanceMergeResponse, Error> {
-        let (key, options) = (boundary(request)?, options(self.jobs.defaults, &request.options)?);
+        let key = boundary(request)?;
+        let options = options(self.jobs.defaults, &request.options)?;
         let response =
             |version: CatalogVersion, state| v1::AdvanceMergeResponse { version: version.0, state: Some(state) };
         let map = self.current_map(deadline).await?;
@@ -93,7 +94,8 @@ impl MergeService {
                 [None, None] => return Err(refused(CatalogRefusal::UnknownRoute { route: RouteId(left) })),
             },
         };
-        let (version, right) = (map.version(), map.route_of(key));
+        let version = map.version();
+        let right = map.route_of(key);
         let Some(left) = map.route_before(key).filter(|left| left.id != right.id) else {
             return Ok(response(version, State::Merged(route_message(&self.front, right))));
         };
@@ -268,13 +270,15 @@ async fn on_stable_routes<T, F: Future<Output = Result<T, Error>>>(attempt: impl
 #[tonic::async_trait]
 impl Merge for MergeService {
     async fn plan_merge(&self, request: Request<v1::PlanMergeRequest>) -> Reply<v1::MergePlan> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let deadline = deadline(request.timeout_ms);
         respond(masked(&caller, &self.front, on_stable_routes(|| self.plan(&caller, &request, deadline))).await)
     }
 
     async fn advance_merge(&self, request: Request<v1::AdvanceMergeRequest>) -> Reply<v1::AdvanceMergeResponse> {
-        let (caller, request) = (call::caller_of(&request)?, request.into_inner());
+        let caller = call::caller_of(&request)?;
+        let request = request.into_inner();
         let deadline = deadline(request.timeout_ms);
         respond(masked(&caller, &self.front, on_stable_routes(|| self.advance(&caller, &request, deadline))).await)
     }

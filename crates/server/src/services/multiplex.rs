@@ -113,7 +113,8 @@ impl Outbox {
         for call in calls {
             let call = call?;
             let permit = Arc::clone(&self.unanswered).acquire_owned().await.expect("the semaphore is never closed");
-            let (running, answers) = (Box::pin(run(call, since.elapsed())), self.answers.clone());
+            let running = Box::pin(run(call, since.elapsed()));
+            let answers = self.answers.clone();
             tokio::spawn(running.map(move |(answer, charge)| {
                 // The client may have disconnected. The request has run regardless.
                 let _ = answers.send(Queued { answer, charge, _unanswered: permit });
@@ -142,7 +143,9 @@ impl Stream for Messages {
         if self.yielded {
             return Poll::Pending;
         }
-        let (mut answers, mut charges, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut answers = Vec::new();
+        let mut charges = Vec::new();
+        let mut bytes = 0;
         while answers.len() < RESPONSES_PER_MESSAGE {
             let carried = self.carried.take();
             let next = match if carried.is_some() { Poll::Ready(carried) } else { self.answers.poll_recv(cx) } {
@@ -178,7 +181,8 @@ async fn execute(
     let Some(inner) = &call.call else {
         return (refusal(id, &drover_wire::WireError::Missing("call").into()), None);
     };
-    let (key, pack) = (key_of(inner), packer(inner));
+    let key = key_of(inner);
+    let pack = packer(inner);
     let may_run_after_pause =
         matches!(inner, Call::Get(_) | Call::BatchGet(_) | Call::Scan(_) | Call::LatestCommitTs(_) | Call::Settle(_));
     let request = Request::try_from(call);

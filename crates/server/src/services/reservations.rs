@@ -13,7 +13,8 @@ pub(crate) struct ReservationService;
 #[tonic::async_trait]
 impl Reservations for ReservationService {
     async fn reserve(&self, request: Request<v1::ReserveRequest>) -> Result<Response<v1::ReserveResponse>, Status> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         let v1::ReserveRequest { keyspace_id, reservation, .. } = request.into_inner();
         let wanted = decode_reservation(reservation.unwrap_or_default());
         let granted = async { session.reserve_ranges(KeyspaceId(keyspace_id), wanted?, timeout).await };

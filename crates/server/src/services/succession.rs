@@ -114,7 +114,8 @@ fn admit(own: &ClusterHistory, named: &ClusterHistory) -> Result<(), Status> {
         return Ok(());
     }
     let successor = own.id.filter(|_| own.continues(named));
-    let (cluster, theirs) = (own.cluster, named.cluster);
+    let cluster = own.cluster;
+    let theirs = named.cluster;
     let message = match successor {
         Some(_) => format!("this is cluster {cluster}, which has replaced the client's, {theirs}"),
         None if cluster == theirs => format!("this is another founding of cluster {cluster} than the client's"),

@@ -94,21 +94,25 @@ impl Txn for TxnService {
     }
 
     async fn abort(&self, request: Request<v1::TxnAbortRequest>) -> Reply<v1::TxnState> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         let v1::TxnAbortRequest { txn_id, primary, start_ts, keyspace_id, .. } = request.into_inner();
-        let (keyspace, start_ts) = (KeyspaceId(keyspace_id), Timestamp::from_raw(start_ts));
+        let keyspace = KeyspaceId(keyspace_id);
+        let start_ts = Timestamp::from_raw(start_ts);
         respond_with_state(async { session.abort_txn(keyspace, id(&txn_id)?, primary, start_ts, timeout).await }).await
     }
 
     async fn heartbeat(&self, request: Request<v1::TxnHeartbeatRequest>) -> Reply<v1::TxnState> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         let v1::TxnHeartbeatRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
         respond_with_state(async { session.extend_txn(keyspace, id(&txn_id)?, primary, timeout).await }).await
     }
 
     async fn status(&self, request: Request<v1::TxnStatusRequest>) -> Reply<v1::TxnState> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         let v1::TxnStatusRequest { txn_id, primary, keyspace_id, .. } = request.into_inner();
         let keyspace = KeyspaceId(keyspace_id);
         respond_with_state(async { session.read_txn_status(keyspace, id(&txn_id)?, primary, timeout).await }).await

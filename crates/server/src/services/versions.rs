@@ -39,15 +39,20 @@ impl Row<'_> {
     pub async fn versions(&self, floor: Timestamp, at: Option<Timestamp>, rows: u32) -> Result<Versions, Error> {
         let Self { session, keyspace, key } = self;
         let now = self.probe(None).await?;
-        let (oldest, through) = (self.oldest_snapshot(floor, now).await?, at.map_or(now, |at| at.min(now)));
+        let oldest = self.oldest_snapshot(floor, now).await?;
+        let through = at.map_or(now, |at| at.min(now));
         let mut query = ChangesQuery::new(Interval::point(key.clone()), oldest, through).page(rows.into(), PAGE_BYTES);
-        let (mut changes, mut has_more, mut _held) = (Vec::new(), oldest < through, None);
+        let mut changes = Vec::new();
+        let mut has_more = oldest < through;
+        let mut _held = None;
         while has_more && changes.is_empty() {
             let request = Request::Changes { query: query.clone(), timeout_ms: None }.in_keyspace(*keyspace);
             let answer = Box::pin(session.run(request, None)).await?.answer;
             _held = Some(session.memory().receive(answer.memory_bytes())?);
             let Answer::Changes(page) = answer else { return Err(super::kv::unexpected_reply(&answer)) };
-            (changes, has_more, query.cursor) = (page.changes, page.cursor.is_some(), page.cursor);
+            changes = page.changes;
+            has_more = page.cursor.is_some();
+            query.cursor = page.cursor;
         }
         if !has_more
             && let Some(first) = session.reader(*keyspace, None).at(oldest).get(key.clone()).await?
@@ -72,7 +77,8 @@ impl Row<'_> {
 
     /// This is `floor`, unless an adoption, a drop or a compaction has cut the history later. A bisection finds that.
     async fn oldest_snapshot(&self, floor: Timestamp, now: Timestamp) -> Result<Timestamp, Error> {
-        let (mut low, mut readable) = (floor.raw().max(1), now.raw());
+        let mut low = floor.raw().max(1);
+        let mut readable = now.raw();
         let mut guess = low;
         while low < readable {
             match self.is_collected(Timestamp::from_raw(guess)).await? {

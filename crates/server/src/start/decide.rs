@@ -62,7 +62,8 @@ pub(super) fn relevant(mut probes: Vec<Probe>) -> Vec<Probe> {
         probes.retain(|probe| matches!(probe.state, State::Member(_)));
         return probes;
     }
-    let (mut empty, mut causes) = (Vec::new(), BTreeSet::new());
+    let mut empty = Vec::new();
+    let mut causes = BTreeSet::new();
     for probe in &probes {
         match &probe.state {
             // Every node must choose the same one, in whichever order it gets the addresses.
@@ -129,7 +130,8 @@ pub(super) fn init<'a>(
         };
         let address = &probe.address;
         if other.join != me.join {
-            let (ours, theirs) = (list(&me.join), list(&other.join));
+            let ours = list(&me.join);
+            let theirs = list(&other.join);
             return Err(misconfigured(format!("{} lists [{ours}], but {address} lists [{theirs}]", me.address)));
         }
         // Behind a load-balanced name, each node could take itself for the first.
@@ -187,9 +189,11 @@ mod tests {
 
     #[test]
     fn only_the_first_node_founds_and_only_if_all_are_empty_and_agree() {
-        let (one, two) = (ClusterId([1; 16]), ClusterId([2; 16]));
+        let one = ClusterId([1; 16]);
+        let two = ClusterId([2; 16]);
         let empty = |name| State::Empty(node(name, b"ab"));
-        let (silent, first) = (|| State::Silent("refused".to_owned()), address(b'a'));
+        let silent = || State::Silent("refused".to_owned());
+        let first = address(b'a');
         let table = [
             (b'a', [empty(b'a'), empty(b'b')], None, Ok(InitStep::Found)),
             (b'b', [empty(b'a'), empty(b'b')], None, Ok(InitStep::Forward(&first))),

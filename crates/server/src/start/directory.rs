@@ -30,7 +30,9 @@ pub(super) async fn prepare(
         }
     }
     let Some(resume) = options.resume else { return Ok(true) };
-    let (root, began, mut has_warned) = (&config.node.data_dir, Instant::now(), false);
+    let root = &config.node.data_dir;
+    let began = Instant::now();
+    let mut has_warned = false;
     loop {
         let has_arrived = match blocking::here(|| identity_at(root)) {
             Some(found) => resume == Resume::AnyIdentity || resume == Resume::Store(found.store),

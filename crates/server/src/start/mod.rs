@@ -142,7 +142,8 @@ async fn without_ids(
             claimed = claim(&config, empty, options, &mut ports) => claimed.map(|(data, record)| (data, Some(record)))?,
         },
     };
-    (config.cluster.id, config.node.id) = (data.identity().cluster, data.identity().node);
+    config.cluster.id = data.identity().cluster;
+    config.node.id = data.identity().node;
     if record.as_ref().is_some_and(|record| record.role != Role::Joiner) {
         set_initial_layout(&mut config);
     }
@@ -210,7 +211,8 @@ async fn check_owned(
     saved: Option<&StartRecord>,
     expected: Option<ClusterId>,
 ) -> Result<(), StartError> {
-    let (own, known_nodes) = (data.identity.cluster, data.known_nodes);
+    let own = data.identity.cluster;
+    let known_nodes = data.known_nodes;
     check_expected(own, expected)?;
     let was_configured = saved.is_none_or(|saved| saved.role == Role::Joiner && saved.join.is_empty());
     if was_configured && known_nodes == 0 && join.is_empty() {

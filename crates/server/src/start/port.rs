@@ -50,7 +50,8 @@ pub(super) async fn serve(config: &Config, ports: &mut Ports, waiting: &Arc<Wait
     loop {
         let stream = accept(listener).await;
         if let Some(slot) = port.connect().await {
-            let (http, waiting) = (Arc::clone(&http), Arc::clone(waiting));
+            let http = Arc::clone(&http);
+            let waiting = Arc::clone(waiting);
             tokio::spawn(connection(stream, Arc::new(slot), http, routes.clone(), waiting, ended.clone()));
         }
     }

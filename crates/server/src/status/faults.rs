@@ -46,7 +46,10 @@ impl Faults {
 
     /// Records why the replica has stopped, and when to open it again.
     pub fn stopped(&self, group: GroupId, replica: ReplicaId, severity: Option<Severity>, again: Option<Instant>) {
-        self.update(group, replica, |fault| (fault.severity, fault.reopen_at) = (severity, again));
+        self.update(group, replica, |fault| {
+            fault.severity = severity;
+            fault.reopen_at = again;
+        });
     }
 
     pub fn begin_reopening(&self, group: GroupId, replica: ReplicaId) {

@@ -67,7 +67,8 @@ fn export_store(series: &ReplicaSeries<'_>, group: &Group, strays: Option<u64>) 
     series.flag("drover_replica_is_damaged", help, group.fsm().failure().borrow().is_some());
     let help = "Key ranges that hold rows although the group neither owns nor imports them";
     series.gauge("drover_replica_stray_ranges", help, strays);
-    let ((verified_ms, verify_by_ms), comparison) = (group.fsm().verification(), group.fsm().comparison());
+    let (verified_ms, verify_by_ms) = group.fsm().verification();
+    let comparison = group.fsm().comparison();
     let help = "When the files were last verified, or 0";
     series.gauge("drover_replica_verified_timestamp_seconds", help, verified_ms / 1_000);
     let help = "When verification is overdue, or 0";

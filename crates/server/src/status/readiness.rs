@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn ready_requires_at_least_one_check_and_no_failures() {
-        let (good, bad) = (Check::new("a", true, ""), Check::new("b", false, ""));
+        let good = Check::new("a", true, "");
+        let bad = Check::new("b", false, "");
         let table = [(vec![], false), (vec![good.clone()], true), (vec![good, bad.clone()], false), (vec![bad], false)];
         for (checks, expect) in table {
             assert_eq!(ReadinessReport::new(checks.clone()).is_ready(), expect, "{checks:?}");

@@ -96,7 +96,8 @@ pub async fn persist_addresses(
         let known = Arc::clone(&newest.borrow_and_update());
         let addresses: Vec<String> = known.nodes.values().map(|node| node.address.clone()).collect();
         if known.revision > 0 && addresses != saved {
-            let (data, copy) = (Arc::clone(&data), addresses.clone());
+            let data = Arc::clone(&data);
+            let copy = addresses.clone();
             match blocking::aside(move || data.save_nodes(&copy)).await {
                 Ok(Ok(())) => saved = addresses,
                 Ok(Err(error)) => tracing::warn!(%error, "cannot save the node addresses"),

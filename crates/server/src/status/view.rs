@@ -62,7 +62,8 @@ pub struct NodeView {
 impl NodeView {
     /// The current status of the node and its replicas.
     pub fn status(&self) -> v1::NodeStatus {
-        let (disk, (revocations_id, revocations)) = (*self.disk.borrow(), self.tls.revocations());
+        let disk = *self.disk.borrow();
+        let (revocations_id, revocations) = self.tls.revocations();
         v1::NodeStatus {
             node_id: self.node.0,
             grpc_address: self.grpc_address.clone(),
@@ -111,7 +112,8 @@ impl Readiness for NodeView {
         if *self.disk_stalled.borrow() {
             checks.push(Check::new("disk", false, "stalled: a write or sync has exceeded disk.stall_timeout_ms"));
         }
-        let (topology, here) = (self.topology.current(), self.records.here());
+        let topology = self.topology.current();
+        let here = self.records.here();
         for group in topology.groups.values().filter(|group| !here.contains_key(&group.id)) {
             let mine = group.replicas.get(&self.node).is_some_and(|replica| replica.state == ReplicaState::Active);
             if mine {

@@ -55,7 +55,8 @@ impl Advice {
     pub fn unlisted(&self, unlisted: &[Revocation]) -> Vec<String> {
         let warning = |of_ca: &[Revocation]| {
             let serials = Vec::from_iter(of_ca.iter().take(MAX_SERIALS).map(|one| one.serial.to_string())).join(" ");
-            let (count, plural) = (of_ca.len(), if of_ca.len() == 1 { "" } else { "s" });
+            let count = of_ca.len();
+            let plural = if of_ca.len() == 1 { "" } else { "s" };
             format!(
                 "ca.crl lacks {count} revocation{plural} of {} that the node has seen and still enforces; run `drover \
                  cert revoke --serial {serials} --certs-dir {}`, with --ca-key if that CA's key is elsewhere or ca.crt \
@@ -71,7 +72,8 @@ impl Advice {
 
     /// The command that withdraws the node's revocations of `serials`.
     pub fn withdrawal(&self, serials: &str) -> String {
-        let (certs_dir, data_dir) = (shell_word(&self.certs_dir), shell_word(&self.data_dir));
+        let certs_dir = shell_word(&self.certs_dir);
+        let data_dir = shell_word(&self.data_dir);
         format!("`drover cert unrevoke {serials} --certs-dir {certs_dir} --data {data_dir}`")
     }
 }

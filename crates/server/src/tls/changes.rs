@@ -25,11 +25,14 @@ impl NodeTls {
     /// Runs for as long as the node has locked `root`, its data directory.
     pub(crate) async fn follow_changes(self: Arc<Self>, node: NodeId, root: PathBuf, ingress: Arc<Ingress>) {
         let Some(certificates) = &self.certificates else { return };
-        let (mut saved, mut audited) = (Arc::clone(&self.recorded), Arc::clone(&self.recorded));
+        let mut saved = Arc::clone(&self.recorded);
+        let mut audited = Arc::clone(&self.recorded);
         let mut known_files = describe_files(certificates, &ingress);
         let audit = |action, subject| ingress.audit_node_change(action, format!("node {node}: {subject}"));
         loop {
-            let (source, root, before) = (Arc::clone(certificates), root.clone(), Arc::clone(&saved));
+            let source = Arc::clone(certificates);
+            let root = root.clone();
+            let before = Arc::clone(&saved);
             let Ok(result) = blocking::aside(move || save(&source, &root, &before)).await else { return };
             *self.save_failure.lock() = result.as_ref().err().map(ToString::to_string);
             let revoked = match result {
@@ -47,7 +50,8 @@ impl NodeTls {
             for new in files.iter().filter(|file| !known_files.contains(file)) {
                 audit("reload-tls", new.clone());
             }
-            (audited, known_files) = (revoked, files);
+            audited = revoked;
+            known_files = files;
             let _ = tokio::time::timeout(INTERVAL, certificates.reloaded()).await;
         }
     }

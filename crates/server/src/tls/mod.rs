@@ -53,7 +53,8 @@ pub struct NodeTls {
 impl NodeTls {
     /// Loads the certificates, if the node has any, and the revocations in `root`, its data directory. Writes nothing.
     pub(crate) fn new(config: &Config, root: &Path) -> Result<Arc<Self>, String> {
-        let (stage, advice) = (config.tls_stage(), Advice::new(config, root));
+        let stage = config.tls_stage();
+        let advice = Advice::new(config, root);
         if config.tls.public_cert.is_some() && stage.is_none() {
             return Err(
                 "tls.public_cert needs the cluster's own certificates too; the node has not started. Pass --certs-dir"
@@ -114,7 +115,8 @@ fn load(
 ) -> Result<(Arc<Certificates>, BTreeSet<Revocation>), FileError> {
     let mut files = Files::in_dir(dir, Some("node"));
     files.public = config.tls.public_cert.clone().zip(config.tls.public_cert_key.clone());
-    let (certificates, recorded) = (Certificates::for_node(files)?, record::read(root)?);
+    let certificates = Certificates::for_node(files)?;
+    let recorded = record::read(root)?;
     if config.tls.min_version == Some(TlsVersion::V1_3) {
         certificates.require_tls13();
     }

@@ -33,7 +33,8 @@ impl NodeTls {
 
     /// The first of the node's certificates and CAs to expire.
     pub(crate) fn next_expiry(&self) -> Option<v1::CertificateExpiry> {
-        let (summary, now) = (self.certificates.as_ref()?.summary(), SystemTime::now());
+        let summary = self.certificates.as_ref()?.summary();
+        let now = SystemTime::now();
         let (file, validity) = summary.validities().min_by_key(|(_, validity)| validity.not_after)?;
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
         let remaining_ms = validity.not_after.duration_since(now).map_or_else(|past| -ms(past.duration()), ms);
@@ -82,7 +83,8 @@ impl NodeTls {
                 metrics.tls.observe(&certificates.summary());
             }
         });
-        let (tls, mut logged) = (Arc::clone(self), Vec::new());
+        let tls = Arc::clone(self);
+        let mut logged = Vec::new();
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             loop {
                 let warnings = tls.warnings();

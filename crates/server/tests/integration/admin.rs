@@ -22,7 +22,9 @@ struct Server {
 
 async fn start() -> Server {
     let server = AdminServer::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    let (address, readiness, metrics) = (server.address(), Arc::new(ReadinessSlot::new()), Arc::new(Metrics::new()));
+    let address = server.address();
+    let readiness = Arc::new(ReadinessSlot::new());
+    let metrics = Arc::new(Metrics::new());
     let (stop, stopped) = oneshot::channel();
     let serving = server.serve(readiness.clone(), metrics.clone(), async {
         let _ = stopped.await;

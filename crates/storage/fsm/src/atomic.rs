@@ -27,7 +27,8 @@ pub fn evaluate(op: &AtomicOp, current: Option<&Versioned>) -> Result<(Bytes, Ev
             (next_header(replace, current).ok_or(Evaluation::Mismatch)?, Evaluation::Replaced(previous))
         }
     };
-    let (bytes, limit) = ((head.len() + op.value.len()) as u64, op.max_value_bytes);
+    let bytes = (head.len() + op.value.len()) as u64;
+    let limit = op.max_value_bytes;
     if bytes > limit {
         return Err(Evaluation::TooLarge { bytes, limit });
     }
@@ -81,7 +82,8 @@ pub fn next_header(replace: &Replace, current: Option<&Versioned>) -> Option<Byt
     if (is_stale || replace.requires_absence && current.is_some()) && guards::on(Guard::CompareGate) {
         return None;
     }
-    let (mut rest, mut header) = (current.map(|current| &current.value[..]), Vec::new());
+    let mut rest = current.map(|current| &current.value[..]);
+    let mut header = Vec::new();
     for rule in &replace.header {
         let old = if let Some(rest) = &mut rest { Some(take_field(rest)?) } else { None };
         let new = match (*rule, old) {

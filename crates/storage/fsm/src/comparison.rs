@@ -61,7 +61,8 @@ impl Shared {
         }
         let (done, result) = watch::channel(None);
         self.compared.lock().span = Some((index, result));
-        let (shared, view) = (Arc::clone(self), self.cell.view());
+        let shared = Arc::clone(self);
+        let view = self.cell.view();
         aside(move || {
             let hashed = shared.hash(&view, (&cursor[..], SPAN_BYTES));
             drop((view, shared));

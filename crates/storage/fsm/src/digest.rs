@@ -70,7 +70,8 @@ impl Shared {
     pub(crate) fn take_digest(self: &Arc<Self>, index: u64, view: View) {
         self.digests.begin(index);
         self.durable_imports.lock().clear();
-        let (shared, hold) = (Arc::clone(self), self.cell.load().home.store().hold_gc());
+        let shared = Arc::clone(self);
+        let hold = self.cell.load().home.store().hold_gc();
         aside(move || {
             let hashed = shared.hash_all(index, &view);
             drop(hold);
@@ -89,7 +90,8 @@ impl Shared {
                 return Err(Error::definite(Reason::FailedPrecondition, message));
             }
             let (step, next) = self.hash_held(view, (&cursor, STEP_BYTES), &mut || ())?;
-            (sum, cursor) = (Digest { hash: sum.hash.wrapping_add(step.hash), rows: sum.rows + step.rows }, next);
+            sum = Digest { hash: sum.hash.wrapping_add(step.hash), rows: sum.rows + step.rows };
+            cursor = next;
         }
         Ok(sum)
     }

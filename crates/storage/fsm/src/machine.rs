@@ -100,7 +100,8 @@ impl FsmStateMachine {
         let store = current.home.store();
         pending.trigger_crash_points();
         let kept = store.kept();
-        let (Current { state, catalog, applied, .. }, holders) = (&current, Arc::clone(&shared.cell.holders.lock().0));
+        let Current { state, catalog, applied, .. } = &current;
+        let holders = Arc::clone(&shared.cell.holders.lock().0);
         let mut prepared = apply_keeping(store, state, catalog, applied, &pending.entries, &pending.kept, holders)?;
         // Ingest before the batch records the entry as applied. A crash in between replays the entry, which is
         // harmless. In the other order, a crash could leave an applied entry without its rows.
@@ -325,7 +326,8 @@ fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::
     let next = load(shared.group, home)?;
     *shared.compared.lock() = Compared::load(next.home.store())?;
     shared.raise_flushed(next.applied.log_id);
-    let (log_id, catalog) = (next.applied.log_id, Arc::clone(&next.catalog));
+    let log_id = next.applied.log_id;
+    let catalog = Arc::clone(&next.catalog);
     drop(shared.cell.replace(next));
     shared.publish_catalog(&catalog);
     shared.applied.send_replace(log_id);

@@ -53,7 +53,10 @@ pub struct OwnershipChange {
 impl OwnershipChange {
     /// Describes a change that is not part of a move.
     fn new(index: u64, step: &'static str, interval: Interval, version: CatalogVersion) -> Self {
-        let (job, epoch, floor, sum) = (JobId(0), JobEpoch(0), Timestamp::ZERO, RowChecksum::default());
+        let job = JobId(0);
+        let epoch = JobEpoch(0);
+        let floor = Timestamp::ZERO;
+        let sum = RowChecksum::default();
         Self { index, job, epoch, step, fence: "", interval, version, armed_at: 0, floor, sum }
     }
 

@@ -179,7 +179,8 @@ impl GroupState {
     pub(crate) fn coalesce(&mut self) {
         let mut at = 1;
         while at < self.owned.len() {
-            let (left, right) = (&self.owned[at - 1], &self.owned[at]);
+            let left = &self.owned[at - 1];
+            let right = &self.owned[at];
             if left.safe_point == right.safe_point && self.can_coalesce(left, right) {
                 let whole = left.interval.hull(&right.interval);
                 self.owned[at - 1].interval = whole;
@@ -217,7 +218,8 @@ pub(crate) mod tests {
 
     /// A lock of a transaction that began at 5, with the primary "p".
     pub(crate) fn lock(id: u8, attempt: Attempt) -> Lock {
-        let (txn, update) = (TxnRef { id: TxnId([id; 16]), attempt }, TxnUpdate::Delete);
+        let txn = TxnRef { id: TxnId([id; 16]), attempt };
+        let update = TxnUpdate::Delete;
         Lock {
             txn,
             primary: "p".into(),

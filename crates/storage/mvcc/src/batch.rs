@@ -170,7 +170,8 @@ impl<'a> Batch<'a> {
     ) -> Result<(), StoreError> {
         let range = PhysicalRange::new(shard, interval);
         blocking::anywhere(|| {
-            let (over, under) = (OverlayCursor::new(&self.data), self.base.rows(Family::Data, &range, Caching::Fill));
+            let over = OverlayCursor::new(&self.data);
+            let under = self.base.rows(Family::Data, &range, Caching::Fill);
             let mut rows = MergedCursor { over, under, hidden: &self.hidden_versions };
             scan::forward(&mut rows, &range, at, decode_value, &mut |key, version| {
                 scan::visit_version(visit, key, version)
@@ -187,7 +188,8 @@ impl<'a> Batch<'a> {
         dead_by: Timestamp,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
-        let (range, at) = (PhysicalRange::new(shard, interval), Timestamp::MAX);
+        let range = PhysicalRange::new(shard, interval);
+        let at = Timestamp::MAX;
         if self.hidden_versions.iter().any(|hidden| hidden.intersection(&range).is_some()) {
             return self.scan_visible(shard, interval, at, visit);
         }

@@ -41,7 +41,8 @@ impl PhysicalRange {
 
     /// The keys in both ranges, if there are any.
     pub fn intersection(&self, other: &Self) -> Option<Self> {
-        let (lower, upper) = ((&self.lower).max(&other.lower), self.upper.iter().chain(&other.upper).min());
+        let lower = (&self.lower).max(&other.lower);
+        let upper = self.upper.iter().chain(&other.upper).min();
         upper.is_none_or(|upper| lower < upper).then(|| Self { lower: lower.clone(), upper: upper.cloned() })
     }
 

@@ -48,7 +48,9 @@ pub fn inspect_checkpoint(dir: &Path) -> Result<CheckpointInfo, StoreError> {
     let options = StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() };
     let (db, applied_state) = open_closed(dir, &EnvResources::new(options)?, true)?;
     let mut rows = 0;
-    let (started, mut read, mut pause_at) = (Instant::now(), 0, INSPECT_STRIDE);
+    let started = Instant::now();
+    let mut read = 0;
+    let mut pause_at = INSPECT_STRIDE;
     let view = View::latest(&db);
     for family in Family::ALL {
         view.each(family, &PhysicalRange::ALL, Caching::Bypass, |key, value| {

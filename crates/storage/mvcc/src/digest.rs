@@ -80,7 +80,8 @@ pub(crate) fn compute(
     on_pinned: &mut dyn FnMut(),
 ) -> Result<(Digest, Vec<u8>), StoreError> {
     let safe_points = SafePoints::new(scopes.iter().map(|s| (s.shard, &s.interval, s.safe_point)), kept);
-    let (mut ranker, mut builder) = (Ranker::default(), DigestBuilder::default());
+    let mut ranker = Ranker::default();
+    let mut builder = DigestBuilder::default();
     let (first, mut after) = cursor.split_first().unwrap_or((&0, &[]));
     for (part, (family, tag, range)) in parts(meta).enumerate().skip(usize::from(*first)) {
         let mut rows = view.rows(family, &range, Caching::Bypass);

@@ -126,7 +126,8 @@ fn describe_size_mismatch(message: &str) -> Option<String> {
     let (expected, rest) = lengths.split_once(" and file system ")?;
     let (found, rest) = rest.split_once(" sstable: ")?;
     let file = &rest[..rest.find(".sst")? + ".sst".len()];
-    let (expected, found): (u64, u64) = (expected.parse().ok()?, found.parse().ok()?);
+    let expected: u64 = expected.parse().ok()?;
+    let found: u64 = found.parse().ok()?;
     Some(match found < expected {
         true => format!("{file} was truncated at offset {found} of {expected}"),
         false => format!("{file} has unexpected data from offset {expected} to {found}"),

@@ -142,7 +142,8 @@ fn read_chunk(
         rows.seek(&resume_key);
     }
     let mut chunk = ExportChunk { rows: Vec::new(), cursor: Bytes::copy_from_slice(after), done: false };
-    let (mut bytes, mut scanned) = (0, 0);
+    let mut bytes = 0;
+    let mut scanned = 0;
     while let Some((key, value)) = rows.entry() {
         let size = key.len() + value.len();
         let selected = kind == RowKind::Record || selector.selects(key, value)?;
@@ -179,7 +180,8 @@ pub(crate) fn tracked(
     budget: ExportBudget,
 ) -> Result<TrackedChunk, StoreError> {
     let mut chunk = TrackedChunk { next: from, done: true, ..TrackedChunk::default() };
-    let (mut bytes, mut scanned) = (0, 0);
+    let mut bytes = 0;
+    let mut scanned = 0;
     let mut seen = std::collections::BTreeSet::new();
     view.each(Family::Tracker, &tracker_range(shard, job, from), Caching::Bypass, |key, entry| {
         if bytes >= budget.bytes || scanned >= budget.scanned_bytes {
@@ -221,7 +223,8 @@ impl ChecksumScan {
     /// Starts a checksum of an interval, excluding the versions that are collectable at `safe_point`.
     pub fn new(shard: ShardId, interval: &Interval, safe_point: Timestamp) -> Self {
         let range = PhysicalRange::new(shard, interval);
-        let (next, checksum) = (range.lower.clone(), RowChecksum::default());
+        let next = range.lower.clone();
+        let checksum = RowChecksum::default();
         Self { range, shard, safe_point, selector: None, kind: RowKind::Version, next, checksum }
     }
 
@@ -251,7 +254,10 @@ impl ChecksumScan {
             }
             rows.status()?;
             match self.kind {
-                RowKind::Version => (self.kind, self.next) = (RowKind::Record, self.range.lower.clone()),
+                RowKind::Version => {
+                    self.kind = RowKind::Record;
+                    self.next = self.range.lower.clone();
+                }
                 RowKind::Record => return Ok(Some(self.checksum)),
             }
         }

@@ -141,7 +141,8 @@ mod tests {
         let table = [(Step::Synced, "old"), (Step::OldAside, "old"), (Step::NewInPlace, "new")];
         for (stop, expect) in table {
             let root = tempfile::tempdir().unwrap();
-            let (live, checkpoint) = (root.path().join("live"), root.path().join("received"));
+            let live = root.path().join("live");
+            let checkpoint = root.path().join("received");
             store(&live, "old");
             store(&checkpoint, "new");
             let crash = StoreError::Engine { message: "crash".into() };
@@ -161,7 +162,8 @@ mod tests {
     #[test]
     fn invalid_checkpoint_does_not_replace_the_store() {
         let root = tempfile::tempdir().unwrap();
-        let (live, checkpoint) = (root.path().join("live"), root.path().join("received"));
+        let live = root.path().join("live");
+        let checkpoint = root.path().join("received");
         store(&live, "old");
         fs::create_dir(&checkpoint).unwrap();
         std::assert_matches!(replace(&checkpoint, &live, |_| Ok(())), Err(StoreError::NotAStore { .. }));

@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn marks_do_not_retain_chunk_buffers() {
-        let (mut marks, chunk) = (CopyMarks::default(), Bytes::from(vec![7; 1 << 10]));
+        let mut marks = CopyMarks::default();
+        let chunk = Bytes::from(vec![7; 1 << 10]);
         marks.copied(RowKind::Version, &chunk.slice(..3), CopyMark { to: Some(chunk.slice(..8)), listed: 1 });
         assert_eq!(marks.of(RowKind::Version).count(), 2);
         assert!(chunk.is_unique());
@@ -147,7 +148,8 @@ mod tests {
 
     #[test]
     fn marks_with_long_keys_stay_within_the_byte_limit() {
-        let (mut marks, mut from) = (CopyMarks::default(), Bytes::new());
+        let mut marks = CopyMarks::default();
+        let mut from = Bytes::new();
         for n in 1..=200u8 {
             let to = Bytes::from(vec![n; 4 << 10]);
             marks.copied(RowKind::Record, &from, CopyMark { to: Some(to.clone()), listed: n.into() });
@@ -163,7 +165,8 @@ mod tests {
 
     #[test]
     fn merging_marks_never_increases_coverage() {
-        let (mut marks, mut from) = (CopyMarks::default(), Bytes::new());
+        let mut marks = CopyMarks::default();
+        let mut from = Bytes::new();
         let row = |n: u64| Bytes::copy_from_slice(&n.to_be_bytes());
         for n in 1..=10_000 {
             marks.copied(RowKind::Version, &from, CopyMark { to: Some(row(n)), listed: n });

@@ -68,11 +68,15 @@ pub(crate) struct MemtableBudget {
 impl MemtableBudget {
     pub fn new(options: &StoreEnvOptions, cache: &Cache, rows: &Arc<RowTable>) -> Result<Arc<Self>, StoreError> {
         let blocks = Blocks { cache: cache.clone(), total_bytes: options.block_cache_bytes, rows: Arc::clone(rows) };
-        let (bytes, slots) = (options.write_buffer_bytes, Arc::new(Mutex::new(Vec::<Slot>::new())));
+        let bytes = options.write_buffer_bytes;
+        let slots = Arc::new(Mutex::new(Vec::<Slot>::new()));
         let (wake, woken) = mpsc::sync_channel::<()>(1);
         let pace = Arc::new(CompactionPace::new(options.background_bytes_per_second));
         if !options.in_step {
-            let (slots, blocks, pace, began) = (Arc::clone(&slots), blocks.clone(), Arc::clone(&pace), Instant::now());
+            let slots = Arc::clone(&slots);
+            let blocks = blocks.clone();
+            let pace = Arc::clone(&pace);
+            let began = Instant::now();
             let run = move || {
                 for second in 1.. {
                     while let Some(wait) = (SECOND * second).checked_sub(began.elapsed()) {

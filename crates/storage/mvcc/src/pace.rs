@@ -81,7 +81,8 @@ impl CompactionPace {
     /// Blocks a compaction that has read `bytes` until it is no longer ahead of the pace.
     pub fn pause(&self, bytes: usize) {
         self.is_used.store(true, Relaxed);
-        let (now, mut due) = (Instant::now(), self.due.lock());
+        let now = Instant::now();
+        let mut due = self.due.lock();
         let takes = Duration::from_secs_f64(bytes as f64 / self.rate.load(Relaxed) as f64);
         *due = (*due).max(now.checked_sub(SLACK).unwrap_or(now)) + takes;
         let wait = due.saturating_duration_since(now);

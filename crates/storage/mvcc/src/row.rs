@@ -209,13 +209,15 @@ mod tests {
 
     #[test]
     fn checksum_depends_on_kind_key_and_value_but_not_on_order() {
-        let (a, b) = (RowChecksum::of(RowKind::Version, b"ab", b"c"), RowChecksum::of(RowKind::Version, b"a", b"bc"));
+        let a = RowChecksum::of(RowKind::Version, b"ab", b"c");
+        let b = RowChecksum::of(RowKind::Version, b"a", b"bc");
         assert_ne!(a, b);
         assert_ne!(a, RowChecksum::of(RowKind::Record, b"ab", b"c"));
         assert_eq!(a.plus(b), b.plus(a));
         assert_eq!(a.plus(b).minus(a), b);
         let change = RowChecksum::of_change(RowKind::Record, b"k", Some(b"1"), Some(b"2"));
-        let (old, new) = (RowChecksum::of(RowKind::Record, b"k", b"1"), RowChecksum::of(RowKind::Record, b"k", b"2"));
+        let old = RowChecksum::of(RowKind::Record, b"k", b"1");
+        let new = RowChecksum::of(RowKind::Record, b"k", b"2");
         assert_eq!(old.plus(change), new);
         assert_eq!(RowChecksum::of_change(RowKind::Record, b"k", Some(b"1"), None).plus(old), RowChecksum::default());
     }

@@ -85,7 +85,8 @@ impl RowTable {
 
     /// Brings a bucket within its limits. Hot rows leave space for its first entry, or a new row could never become hot.
     fn evict(&self, bucket: &mut Vec<Entry>) {
-        let (mut hot, mut cold) = (0, 0);
+        let mut hot = 0;
+        let mut cold = 0;
         let first = bucket.first().filter(|entry| entry.heat == 0).map_or(0, Entry::bytes);
         for entry in bucket.iter_mut().filter(|entry| entry.heat > 0) {
             if first + hot + entry.bytes() > self.bucket_bytes {

@@ -66,7 +66,8 @@ impl SizeEstimator<'_> {
 /// The spacing adapts during the scan, because the memtable size that RocksDB reports is not deterministic.
 fn memtable_marks(db: &Db) -> Result<Vec<(Vec<u8>, u64)>, StoreError> {
     let mut marks: Vec<(Vec<u8>, u64)> = Vec::new();
-    let (mut total, mut spacing) = (0, 1);
+    let mut total = 0;
+    let mut spacing = 1;
     scan_memtables(db, &PhysicalRange::ALL, |key, bytes| {
         total += bytes;
         if marks.last().is_none_or(|(_, marked)| total - marked >= spacing) {

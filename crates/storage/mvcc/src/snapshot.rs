@@ -109,7 +109,8 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitKey<'_>,
     ) -> Result<(), StoreError> {
-        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        let store = self.view.borrow_owner();
+        let range = PhysicalRange::new(shard, interval);
         let visit = &mut |key, version| {
             store.count_scanned(1);
             visit(key, version)
@@ -134,7 +135,8 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitHead<'_>,
     ) -> Result<(), StoreError> {
-        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        let store = self.view.borrow_owner();
+        let range = PhysicalRange::new(shard, interval);
         let visit: &mut VisitHead<'_> = &mut |key, version, read_bytes| {
             store.count_scanned(1);
             visit(key, version, read_bytes)
@@ -154,7 +156,8 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitKey<'_>,
     ) -> Result<(), StoreError> {
-        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        let store = self.view.borrow_owner();
+        let range = PhysicalRange::new(shard, interval);
         self.view(|view| LiveScan { store, view, shard, at, dead_by, reverse }.values(range, visit))
     }
 
@@ -167,7 +170,8 @@ impl StoreSnapshot {
         reverse: bool,
         visit: &mut VisitHead<'_>,
     ) -> Result<(), StoreError> {
-        let (store, range) = (self.view.borrow_owner(), PhysicalRange::new(shard, interval));
+        let store = self.view.borrow_owner();
+        let range = PhysicalRange::new(shard, interval);
         self.view(|view| LiveScan { store, view, shard, at, dead_by: at, reverse }.heads(range, visit))
     }
 
@@ -180,7 +184,8 @@ impl StoreSnapshot {
         after: Timestamp,
         visit: &mut dyn FnMut(Bytes, Timestamp),
     ) -> Result<bool, StoreError> {
-        let (range, own) = (PhysicalRange::new(shard, interval), self.view(|view| view.sequence()));
+        let range = PhysicalRange::new(shard, interval);
+        let own = self.view(|view| view.sequence());
         let blocks = match &self.view.borrow_owner().derived().recent {
             recent if recent.reaches(own) => recent.blocks(after),
             _ => return Ok(false),

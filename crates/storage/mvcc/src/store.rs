@@ -593,7 +593,8 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
         let store = env.open(&root.path().join("live")).unwrap();
-        let (shard, key) = (ShardId(1), LogicalKey::plain("k"));
+        let shard = ShardId(1);
+        let key = LogicalKey::plain("k");
         let oldest = || store.snapshot().visible(shard, &key, Timestamp::from_raw(1)).unwrap();
         let mut batch = store.batch();
         for at in 1..=3 {

@@ -112,7 +112,8 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
         })?;
         if changed {
             self.reader.shared.outcome(truncated).await?;
-            let (group, last_index) = (self.reader.cell.id, last.map_or(0, |last| last.index));
+            let group = self.reader.cell.id;
+            let last_index = last.map_or(0, |last| last.index);
             tracing::info!(%group, last_index, "truncated uncommitted log entries");
             crash_point(Place::LogTruncated);
         }

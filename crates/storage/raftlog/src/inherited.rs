@@ -14,10 +14,12 @@ use crate::sizes::Sizes;
 
 /// Adds the entries in `inherited` to the group's sizes. Blocks, and returns early if the store closes.
 pub fn measure(shared: &Shared, cell: &GroupCell, inherited: Range<u64>) -> Result<(), LogError> {
-    let (mut sizes, mut next) = (Sizes::default(), inherited.start);
+    let mut sizes = Sizes::default();
+    let mut next = inherited.start;
     while !shared.is_closed() {
         let mut state = cell.state.lock();
-        let (generation, present) = (state.generation, state.range());
+        let generation = state.generation;
+        let present = state.range();
         let rest = next.max(present.start)..inherited.end.min(present.end);
         if rest.is_empty() || state.removed {
             state.sizes.prepend(sizes, &present);

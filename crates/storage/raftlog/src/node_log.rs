@@ -96,7 +96,8 @@ impl NodeLog {
         let (shared, writer) = Self::parts(engine, options, Queue::default())?;
         let with_range = |cell: Arc<GroupCell>| (Arc::clone(&cell), cell.state.lock().range());
         let unmeasured = if shared.is_outgrown() { shared.cells() } else { Vec::new() };
-        let (reclaimer, unmeasured) = (shared.clone(), Vec::from_iter(unmeasured.into_iter().map(with_range)));
+        let reclaimer = shared.clone();
+        let unmeasured = Vec::from_iter(unmeasured.into_iter().map(with_range));
         let reclaim = move || {
             // This comes first, because the sizes decide whether reclaiming is worthwhile.
             for (cell, range) in unmeasured {
@@ -212,7 +213,8 @@ impl NodeLog {
     /// If the copy fails, nothing has changed. A failure after that stops the store, and the next start finishes the work.
     pub fn rewrite(&self) -> Result<(), LogError> {
         let Some(anchor) = &self.dir else { return Ok(()) };
-        let (dir, options) = (anchor.path(), &self.shared.options);
+        let dir = anchor.path();
+        let options = &self.shared.options;
         let check = || anchor.check().map_err(|displaced| LogError::io(Place::file(dir), "rewrite", displaced.into()));
         let mut engine = self.shared.engine.write();
         self.shared.check()?;
@@ -480,7 +482,9 @@ impl Shared {
             if state.closed {
                 return;
             }
-            (state.written_bytes, state.removed_bytes, state.running) = (0, 0, true);
+            state.written_bytes = 0;
+            state.removed_bytes = 0;
+            state.running = true;
             drop(state);
             // After a failed round, only a rewrite of the whole log may delete files.
             let is_damaged = self.damage.lock().is_some();

@@ -231,7 +231,8 @@ mod tests {
 
     #[test]
     fn inconsistent_windows_are_rejected() {
-        let (purged, last) = (Some(log_id(1, 4)), Some(log_id(1, 9)));
+        let purged = Some(log_id(1, 4));
+        let last = Some(log_id(1, 9));
         let bad = [
             Window { purged, first: 5, last: Some(log_id(1, 3)), committed: None },
             Window { purged, first: 6, last, committed: None },

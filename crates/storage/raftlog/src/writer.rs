@@ -94,7 +94,8 @@ impl Writer {
     /// Like [`Writer::run`], but as an async task with simulated disk latencies from `pace`.
     pub async fn run_paced(mut self, mut pace: Pace) {
         while let Some(requests) = self.shared.queue.take_async(self.shared.options.batch_bytes).await {
-            let (mut batch, delay) = (self.build_batch(requests), pace());
+            let mut batch = self.build_batch(requests);
+            let delay = pace();
             self.shared.counters.set_writing(true);
             tokio::time::sleep(delay.durable).await;
             if self.store(&mut batch).is_err() {
@@ -144,7 +145,8 @@ impl Writer {
         let window = self.windows.entry(group.id).or_default();
         match work {
             Work::Append { records, last, write, flushed, permit } => {
-                let (entries, bytes) = (records.len(), records.bytes());
+                let entries = records.len();
+                let bytes = records.bytes();
                 self.bytes = self.bytes.saturating_add(bytes as u64);
                 if last.is_some() {
                     if window.is_empty() {

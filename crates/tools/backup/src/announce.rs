@@ -29,7 +29,8 @@ impl Runner {
 
     /// A digest, so that nodes learn no path. It covers the keys, or a backup of a few would hide the lack of the others.
     fn default_label(&self, BackupJob { keyspace, range, .. }: &BackupJob) -> String {
-        let (location, keyspace) = (self.repository.canonical_name(), keyspace.as_deref().unwrap_or_default());
+        let location = self.repository.canonical_name();
+        let keyspace = keyspace.as_deref().unwrap_or_default();
         let end = range.end().as_key().cloned().unwrap_or_default();
         let parts = [location.as_bytes(), keyspace.as_bytes(), &range.start()[..], &end[..]];
         format!("repo-{:08x}", checksum(&parts.join(&0)) >> 32)

@@ -68,7 +68,8 @@ impl Catalog {
     /// Skips facts about unknown jobs: a listing that overlaps two writes may show only the later one.
     pub(crate) fn new(mut facts: Vec<Fact>) -> Self {
         facts.sort_by_key(|fact| !matches!(fact, Fact::Begun(_) | Fact::RestoreBegun(_)));
-        let (mut catalog, state) = (Self::default(), State::Unfinished);
+        let mut catalog = Self::default();
+        let state = State::Unfinished;
         for fact in facts {
             match fact {
                 Fact::Begun(job) => drop(catalog.backups.insert(job.id.clone(), Backup { job, state, summary: None })),

@@ -80,7 +80,8 @@ impl Repository {
 
     /// Reads and checks a whole part.
     pub(crate) async fn part(&self, path: &Path) -> Result<Part> {
-        let (file, identities) = (self.get(path, None).await?, self.identities.clone());
+        let file = self.get(path, None).await?;
+        let identities = self.identities.clone();
         let part = tokio::task::spawn_blocking(move || Part::decode(file, &identities)).await?;
         Ok(part.map_err(|reason| Damage::new(path, reason))?)
     }
@@ -128,7 +129,8 @@ impl Repository {
         if !checksums_only {
             self.identities.check(&chain[0].job)?;
         }
-        let (mut files, mut damage) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
+        let mut damage = Vec::new();
         for backup in &chain {
             let read = self.manifest(backup).await.and_then(|manifest| {
                 files.extend(part_files(&manifest));
@@ -139,7 +141,8 @@ impl Repository {
             });
             damage.extend(read.err().map(Error::into_damage).transpose()?);
         }
-        let (parts, bytes) = (files.len() as u64, files.iter().map(|file| file.entry.bytes).sum());
+        let parts = files.len() as u64;
+        let bytes = files.iter().map(|file| file.entry.bytes).sum();
         let rows = files.iter().map(|file| file.entry.rows).sum();
         progress.update(|status| status.total = bytes);
         let mut results = stream::iter(files).map(|file| self.verify_part(file, progress)).buffered(VERIFY_PARALLEL);

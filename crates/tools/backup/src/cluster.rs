@@ -174,7 +174,8 @@ impl Connection {
     }
 
     async fn try_change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()> {
-        let (Self { client, actor }, name) = (self, &keyspace.name);
+        let Self { client, actor } = self;
+        let name = &keyspace.name;
         let Some(served) = &keyspace.served else {
             return Err(Error::definite(Reason::InvalidArgument, format!("keyspace {name} is not served")));
         };
@@ -188,7 +189,8 @@ impl Connection {
                 client.create_served_keyspace(name, options, actor).await
             }
             ServedChange::EndImport { last_revision } => {
-                let (found, mut options) = (client.keyspace_status(name, false).await?, AttachOptions::default());
+                let found = client.keyspace_status(name, false).await?;
+                let mut options = AttachOptions::default();
                 match found.served.filter(|found| found.importing) {
                     Some(found) if found.revisions.is_some() => options.revisions_above = Some(last_revision),
                     importing => options.force = importing.is_some(),
@@ -380,7 +382,8 @@ impl Cluster for Connection {
         let named = status.keyspaces.into_iter().filter(|one| one.id != 0 && one.state() != KeyspaceState::Dropping);
         let named = named.map(|one| {
             let alias = one.state() == KeyspaceState::Alias;
-            let (splits, served) = (Vec::new(), one.served.map(Into::into));
+            let splits = Vec::new();
+            let served = one.served.map(Into::into);
             Keyspace { name: one.name, id: one.id, prefix: one.prefix, alias, refuse: one.refuse, splits, served }
         });
         Ok(Keyspaces { named: named.collect(), legacy_changes: status.legacy_changes })

@@ -13,7 +13,8 @@ use crate::{Connection, Error, Result, Settings};
 
 impl Connection {
     pub(crate) async fn limits(&self) -> Result<Limits> {
-        let (all, mut limits) = (retry!(self.client.keyspaces(false))?.keyspaces, Limits::default());
+        let all = retry!(self.client.keyspaces(false))?.keyspaces;
+        let mut limits = Limits::default();
         for Keyspace { name, quota, served, .. } in all.into_iter().filter(|one| one.state() != KeyspaceState::Dropping)
         {
             limits.quotas.extend(quota.map(|quota| (name.clone(), quota.bytes)));

@@ -49,7 +49,9 @@ impl Patcher {
     /// Brings keys to the state of these ascending rows, as far as the rules allow.
     pub async fn apply(&self, rows: &[Row]) -> Result<Tally, Error> {
         let keys: Vec<_> = rows.iter().map(|row| row.key.clone()).collect();
-        let (mut tally, mut done, mut limit) = (Tally::default(), 0, keys.len());
+        let mut tally = Tally::default();
+        let mut done = 0;
+        let mut limit = keys.len();
         while done < keys.len() {
             let found = get_some(&*self.cluster, &keys[done..], self.rules.cutoff, &mut limit).await?;
             let mut writes = Vec::new();
@@ -67,7 +69,9 @@ impl Patcher {
 
     /// Halves a transaction that is too large or conflicts, so that busy keys cannot starve the others.
     async fn write(&self, writes: &[Edit<'_>]) -> Result<Tally, Error> {
-        let (mut tally, mut pending, mut pauses) = (Tally::default(), vec![writes], backoff());
+        let mut tally = Tally::default();
+        let mut pending = vec![writes];
+        let mut pauses = backoff();
         while let Some(writes) = pending.pop() {
             let (low, high) = writes.split_at(writes.len() / 2);
             if writes.len() > 1 && writes.iter().map(|edit| self.rules.row(edit).size()).sum::<usize>() > BATCH_BYTES {
@@ -105,7 +109,8 @@ impl Patcher {
         }
         let keys = between(&first.wanted.key, &last.wanted.key);
         let interval = expected.keys().fold(keys, |all, marker| all.hull(&Interval::point(marker.clone())));
-        let (snapshot, with_markers) = (self.cluster.now().await?, self.markers.is_some());
+        let snapshot = self.cluster.now().await?;
+        let with_markers = self.markers.is_some();
         let mut pages =
             self.cluster.read(Read { with_markers, ..Read::new(interval, snapshot, Some(self.rules.cutoff)) });
         let mut later = vec![Later::default(); writes.len()];
@@ -120,7 +125,8 @@ impl Patcher {
                 }
             }
         }
-        let (mut tally, mut rows) = (Tally::default(), Vec::new());
+        let mut tally = Tally::default();
+        let mut rows = Vec::new();
         for (edit, later) in writes.iter().zip(later) {
             let (outcome, is_due) = self.rules.decide(edit, later, with_markers);
             tally.add(outcome, &edit.wanted.key);

@@ -20,8 +20,11 @@ impl Repository {
     /// Rebuilds the catalog. Needs no identity, and is safe to repeat.
     pub async fn repair(&self) -> Result<Repaired> {
         // A job is recorded before it has files, so in this order a running one is never taken for a lost one.
-        let (stored, mut facts) = (self.stored().await?, self.facts().await?);
-        let (known, mut repaired, mut found) = (Catalog::new(facts.clone()), Repaired::default(), Vec::new());
+        let stored = self.stored().await?;
+        let mut facts = self.facts().await?;
+        let known = Catalog::new(facts.clone());
+        let mut repaired = Repaired::default();
+        let mut found = Vec::new();
         for id in stored {
             if known.tombstones.contains(&id) || known.backup(&id).is_ok_and(|backup| backup.summary.is_some()) {
                 continue;
@@ -35,7 +38,8 @@ impl Repository {
         // Parents go first, so an interrupted repair leaves whole chains.
         found.sort_by_key(|(job, ..)| job.at);
         facts.extend(found.iter().map(|(job, ..)| Fact::Begun(job.clone())));
-        let (all, mut added) = (Catalog::new(facts), Vec::new());
+        let all = Catalog::new(facts);
+        let mut added = Vec::new();
         for (job, summary, damage) in found {
             let id = job.id.clone();
             if let Some(parent) = job.parent.as_ref().filter(|_| all.chain(&id).is_err()) {
@@ -54,7 +58,9 @@ impl Repository {
     /// The backups that have an intact manifest but are not in the catalog, oldest first. Writes nothing.
     pub async fn unlisted(&self) -> Result<Vec<BackupJob>> {
         // The order is that of a repair.
-        let (stored, catalog, mut jobs) = (self.stored().await?, self.catalog().await?, Vec::new());
+        let stored = self.stored().await?;
+        let catalog = self.catalog().await?;
+        let mut jobs = Vec::new();
         for id in stored {
             if catalog.state(&id).is_none() {
                 match self.stored_manifest(&id).await {

@@ -65,7 +65,8 @@ impl Repository {
         let store = location.store(access == Access::Create)?;
         let options = Options::default();
         let options = if access == Access::Read { options.sync_interval(READER_SYNC_INTERVAL) } else { options };
-        let (opened, directory) = (Self::on(store, location.to_string(), access, options).await?, location.directory());
+        let opened = Self::on(store, location.to_string(), access, options).await?;
+        let directory = location.directory();
         if let Some(root) = directory.as_deref().filter(|_| access != Access::Read) {
             modes::protect(root);
         }
@@ -79,7 +80,8 @@ impl Repository {
     }
 
     pub(crate) async fn on(store: Store, name: String, access: Access, options: Options) -> Result<Self> {
-        let (objects, action) = (Arc::clone(store.objects()), format!("open {name}"));
+        let objects = Arc::clone(store.objects());
+        let action = format!("open {name}");
         let has = |prefix: &str| {
             let mut files = objects.list(Some(&prefix.into()));
             async move { files.try_next().await.map(|first| first.is_some()) }

@@ -70,7 +70,8 @@ impl Revert {
     /// A keyspace reads as empty, or as its prefix, before its creation. A revert to such a time would delete its keys
     /// instead of bringing back those that had its name then, so this requires proof that it existed at `to`.
     async fn check_keyspace(&self, client: &Client) -> Result<()> {
-        let (name, to) = (client.keyspace_name(), self.to);
+        let name = client.keyspace_name();
+        let to = self.to;
         let keyspace = client.keyspace_status(name, false).await?;
         if let Some(served) = keyspace.served {
             refuse!(
@@ -123,8 +124,10 @@ impl Revert {
         let mut markers = Markers::new(began, self.refused.clone());
         markers.is_writing = !dry_run && !self.undo;
         let patcher = Arc::new(Patcher { cluster: Arc::clone(&self.cluster), rules, markers: Some(markers), dry_run });
-        let (mut pages, mut last) = (self.cluster.read(read), None);
-        let (mut tasks, mut tally) = (JoinSet::<Result<Tally>>::new(), Tally::default());
+        let mut pages = self.cluster.read(read);
+        let mut last = None;
+        let mut tasks = JoinSet::<Result<Tally>>::new();
+        let mut tally = Tally::default();
         // A page ends with its route, so most batches commit in one group.
         while let Some(page) = pages.try_next().await? {
             let mut keys: Vec<_> = page.into_iter().map(|row| row.key).collect();
@@ -151,7 +154,9 @@ impl Revert {
 }
 
 async fn revert_keys(patcher: Arc<Patcher>, keys: Vec<Bytes>, to: Timestamp, progress: Progress) -> Result<Tally> {
-    let (mut tally, mut done, mut limit) = (Tally::default(), 0, keys.len());
+    let mut tally = Tally::default();
+    let mut done = 0;
+    let mut limit = keys.len();
     while done < keys.len() {
         let old = get_some(&*patcher.cluster, &keys[done..], to, &mut limit).await?;
         tally.merge(patcher.apply(&old).await?);

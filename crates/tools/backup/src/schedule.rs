@@ -10,7 +10,8 @@ impl Runner {
     pub async fn due(&self, schedule: &Schedule) -> Result<Due> {
         self.check_token_backup(&schedule.full()).await?;
         let catalog = self.repository.catalog().await?;
-        let (holds, keyspaces) = (self.cluster.holds().await?, self.cluster.keyspaces().await?);
+        let holds = self.cluster.holds().await?;
+        let keyspaces = self.cluster.keyspaces().await?;
         schedule.due(&catalog, &self.draft(&catalog, &schedule.full(), holds.now).await?, &holds, &keyspaces)
     }
 
@@ -24,7 +25,8 @@ impl Runner {
     /// Prunes the backups in the series of `newest` that are more than `age` older. That includes unfinished ones
     /// without a hold, which cannot be resumed and would keep the files of their chains for ever.
     pub async fn prune_before(&self, newest: &BackupJob, age: Duration) -> Result<Pruned> {
-        let (catalog, holds) = (self.repository.catalog().await?, self.cluster.holds().await?);
+        let catalog = self.repository.catalog().await?;
+        let holds = self.cluster.holds().await?;
         let now_unix_ms = newest.at.physical().unix_ms();
         let is_lost = |job: &&BackupJob| {
             job.same_series(newest)

@@ -5,7 +5,8 @@ pub(crate) async fn run_lanes<T: Send + 'static, F>(lanes: u64, work: impl Fn(u6
 where
     F: Future<Output = anyhow::Result<T>> + Send + 'static,
 {
-    let (mut tasks, mut results) = (JoinSet::from_iter((0..lanes).map(work)), Vec::new());
+    let mut tasks = JoinSet::from_iter((0..lanes).map(work));
+    let mut results = Vec::new();
     while let Some(lane) = tasks.join_next().await {
         results.push(lane??);
     }

@@ -22,7 +22,9 @@ pub async fn load(
 ) -> anyhow::Result<()> {
     let batch = (BATCH_BYTES / rows.value_bytes()).max(1) as u64;
     let batches = run_lanes(BATCH_CONCURRENCY, |lane| {
-        let (client, rows, on_bytes) = (client.clone(), Arc::clone(rows), on_bytes.clone());
+        let client = client.clone();
+        let rows = Arc::clone(rows);
+        let on_bytes = on_bytes.clone();
         async move {
             for first in (lane * batch..rows.count()).step_by((BATCH_CONCURRENCY * batch) as usize) {
                 let numbers = first..(first + batch).min(rows.count());

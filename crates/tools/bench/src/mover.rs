@@ -90,7 +90,8 @@ impl FenceWindows {
             _ => {}
         }
         self.is_fenced = is_fenced(phase);
-        (self.fences, self.last_poll) = (fences, sent);
+        self.fences = fences;
+        self.last_poll = sent;
     }
 }
 
@@ -129,10 +130,14 @@ pub async fn move_range(
     actor: &str,
     mut on_status: impl FnMut(&SplitJobStatus),
 ) -> Result<Moved, MoveError> {
-    let (began, start) = (SystemTime::now(), Instant::now());
+    let began = SystemTime::now();
+    let start = Instant::now();
     let record = begin(client, interval, target, options, actor).await?;
-    let (job, source) = (JobId(record.job_id), GroupId(record.source_group));
-    let (mut backfill, mut bytes, mut closed) = (None, 0, FenceWindows::new(start));
+    let job = JobId(record.job_id);
+    let source = GroupId(record.source_group);
+    let mut backfill = None;
+    let mut bytes = 0;
+    let mut closed = FenceWindows::new(start);
     loop {
         let sent = Instant::now();
         let status = with_retries(|| client.job(job)).await?;
@@ -150,7 +155,9 @@ pub async fn move_range(
             JobPhase::Failed => return Err(MoveError::Failed(job, record.failure.unwrap_or_default().why)),
             JobPhase::Abandoned => return Err(MoveError::CalledOff(job)),
             JobPhase::Done => {
-                let (backfill, fences, closed) = (backfill.unwrap_or(now), record.fences.into(), closed.times);
+                let backfill = backfill.unwrap_or(now);
+                let fences = record.fences.into();
+                let closed = closed.times;
                 return Ok(Moved { job, source, target, began, took: now, backfill, bytes, fences, closed });
             }
             _ => {}

@@ -163,7 +163,8 @@ impl Rows {
             return Err(Anomaly::Foreign);
         }
         let mut head = &value[..];
-        let (number, write) = (head.get_u64(), head.get_u32());
+        let number = head.get_u64();
+        let write = head.get_u32();
         if number != n || *value != self.value(n, write) {
             return Err(Anomaly::Foreign);
         }
@@ -192,7 +193,9 @@ pub async fn verify<S: Store>(
     on_row: impl Fn() + Clone + Send + 'static,
 ) -> anyhow::Result<Anomalies> {
     let lanes = run_lanes(VERIFY_CONCURRENCY.min(rows.count()), |lane| {
-        let (store, rows, on_row) = (store.clone(), Arc::clone(rows), on_row.clone());
+        let store = store.clone();
+        let rows = Arc::clone(rows);
+        let on_row = on_row.clone();
         async move {
             let mut anomalies = Anomalies::default();
             for n in (lane..rows.count()).step_by(VERIFY_CONCURRENCY as usize) {

@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn the_pause_of_a_move_is_the_longest_request_of_any_client_that_overlaps_it() {
-        let (mut one, mut other) = (Latencies::default(), Latencies::default());
+        let mut one = Latencies::default();
+        let mut other = Latencies::default();
         record(&mut one, 0, 0, 900);
         record(&mut one, 1, 1, 1);
         record(&mut one, 2, 3, 20);
@@ -175,7 +176,8 @@ mod tests {
     #[test]
     fn max_latency_is_available_for_any_time_window() {
         let stage = Stage::default();
-        let (mut one, mut other) = (Latencies::default(), Latencies::default());
+        let mut one = Latencies::default();
+        let mut other = Latencies::default();
         let at = |ms| Moment { stage: 3, at: Duration::from_millis(ms) };
         one.record(at(5), at(35));
         one.record(at(51), at(52));

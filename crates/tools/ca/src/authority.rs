@@ -88,7 +88,8 @@ impl Authority {
     /// # Errors
     /// If the bundle, the lists or the key is unusable, or a file cannot be written.
     pub fn retire(&self) -> Result<(), FileError> {
-        let ((ca, _), mut retired) = (self.signer()?, Pem::read(&self.bundle)?.certificates()?);
+        let (ca, _) = self.signer()?;
+        let mut retired = Pem::read(&self.bundle)?.certificates()?;
         let has_lists = !RevocationList::read(&self.revocations(), &retired)?.is_empty();
         retired.retain(|other| *other != ca);
         commit([Staged::certificates(&self.bundle, [&*ca.der])?], Existing::Replace)?;
@@ -121,8 +122,8 @@ impl Authority {
         ca.validity.check(SystemTime::now()).map_err(|why| FileError::new(&self.bundle, why))?;
         let validity = Validity::new(validity.not_before, validity.not_after.min(ca.validity.not_after));
         let failed = |error| FileError::new(&path, format!("cannot be signed: {error}"));
-        let (issuer, key) =
-            (Issuer::from_ca_cert_der(&ca.der, ca_key).map_err(failed)?, KeyPair::generate().map_err(failed)?);
+        let issuer = Issuer::from_ca_cert_der(&ca.der, ca_key).map_err(failed)?;
+        let key = KeyPair::generate().map_err(failed)?;
         let signed = named(holder.params(), holder.name(), validity).signed_by(&key, &issuer).map_err(failed)?;
         let staged = [Staged::key(&key_path, &key)?, Staged::certificates(&path, [&**signed.der()])?];
         keep_replaced(&path, holder.name())?;
@@ -163,6 +164,7 @@ impl Authority {
 fn named(mut params: CertificateParams, name: &str, validity: Validity) -> CertificateParams {
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.not_before, params.not_after) = (validity.not_before.into(), validity.not_after.into());
+    params.not_before = validity.not_before.into();
+    params.not_after = validity.not_after.into();
     params
 }

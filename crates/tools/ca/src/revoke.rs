@@ -74,7 +74,9 @@ impl Authority {
         let _lock = File::open(&self.dir)
             .and_then(|dir| dir.lock().map(|()| dir))
             .map_err(|error| FileError::new(&self.dir, format!("cannot be locked: {error}")))?;
-        let ((ca, key), path, now) = (self.signer()?, self.revocations(), SystemTime::now());
+        let (ca, key) = self.signer()?;
+        let path = self.revocations();
+        let now = SystemTime::now();
         let is_of = |list: &RevocationList, ca: &Certificate| list.issuer == parsed(ca).subject().to_string();
         let authorities = [Pem::read(self.bundle())?.certificates()?, retired.to_vec()].concat();
         let (own, mut others): (Vec<_>, Vec<_>) =
@@ -119,7 +121,8 @@ pub(crate) fn keep_replaced(path: &Path, name: &str) -> Result<(), FileError> {
 }
 
 fn entry((serial, time): (Vec<u8>, SystemTime)) -> RevokedCertParams {
-    let (serial_number, revocation_time) = (serial.into(), time.into());
+    let serial_number = serial.into();
+    let revocation_time = time.into();
     RevokedCertParams { serial_number, revocation_time, reason_code: None, invalidity_date: None }
 }
 

@@ -62,7 +62,8 @@ impl Decoded {
             let (result, _) = decoder.decode_to_string_without_replacement(chunk, &mut decoded, self.ended);
             text.extend_from_slice(decoded.as_bytes());
             if result != DecoderResult::InputEmpty {
-                (self.invalid, self.ended) = (Some(decoder.encoding()), true);
+                self.invalid = Some(decoder.encoding());
+                self.ended = true;
             }
         } else {
             text.extend_from_slice(chunk);

@@ -16,7 +16,8 @@ pub fn data_file(bytes: &[u8]) -> bool {
     let layout =
         Layout { header, comments, raw, hex, spreadsheet, etcd, entries, max_row_bytes, ..Layout::new(format) };
     let items = Reader::new(Cursor::new(text.to_vec()), &layout).map_or_else(|error| vec![Err(error)], Vec::from_iter);
-    let (mut valid, mut line) = (true, 1);
+    let mut valid = true;
+    let mut line = 1;
     for item in items {
         valid &= matches!(item, Ok(Item::Row(_) | Item::Warning(_)));
         let message = match item {

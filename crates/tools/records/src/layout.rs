@@ -112,7 +112,8 @@ impl Layout {
 
 /// Compares names, ignoring case and surrounding spaces.
 pub(crate) fn same_name(one: &str, other: &str) -> bool {
-    let (one, other) = (one.trim(), other.trim());
+    let one = one.trim();
+    let other = other.trim();
     match one.is_ascii() {
         true => one.eq_ignore_ascii_case(other),
         false => one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase)),

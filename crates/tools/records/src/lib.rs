@@ -85,7 +85,8 @@ impl Iterator for Reader {
                 Ok(true) => {}
                 Ok(false) => self.parser = None,
                 Err(error) => {
-                    (self.parser, self.items) = (None, Items::default());
+                    self.parser = None;
+                    self.items = Items::default();
                     return Some(Err(error));
                 }
             }

@@ -476,7 +476,8 @@ fn only_a_lone_flat_object_is_detected_as_rows() {
 
 #[test]
 fn a_flat_object_may_exceed_the_row_limit() {
-    let (members, rows) = (r#""a":1,"#.repeat(100), "1 a=1 | ".repeat(100));
+    let members = r#""a":1,"#.repeat(100);
+    let rows = "1 a=1 | ".repeat(100);
     for (end, last) in [
         (r#""b":2}"#, "1 b=2"),
         (r#""b":2"#, "stop line 1*truncated"),

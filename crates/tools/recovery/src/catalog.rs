@@ -18,7 +18,9 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     let kept: Vec<_> = old.rows().filter_map(|row| carry_over(row, old, plan, &meta)).collect();
     let mut rows = keyspace_rows::rebuild(old, plan);
     for range in &plan.ranges {
-        let (group, shard, state) = (range.group, range.shard, RouteState::Active);
+        let group = range.group;
+        let shard = range.shard;
+        let state = RouteState::Active;
         let routes = range.routes.iter().cloned();
         rows.extend(
             routes.map(|one| CatalogRow::Route(Route { id: one.id, interval: one.interval, group, shard, state })),
@@ -26,7 +28,8 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Result<Catalog, InvalidCatalog> {
     }
     for group in &plan.groups {
         let voter = Replica { id: group.replica, role: ReplicaRole::Voter, state: ReplicaState::Active };
-        let (replicas, next_replica) = ([(group.voter, voter)].into(), ReplicaId(group.replica.0 + 1));
+        let replicas = [(group.voter, voter)].into();
+        let next_replica = ReplicaId(group.replica.0 + 1);
         rows.push(CatalogRow::Group(GroupDescriptor { id: group.id, replicas, next_replica }));
     }
     for (id, address) in plan.survivors.iter().filter_map(|one| Some((one.node, one.address.clone()?))) {

@@ -46,7 +46,9 @@ pub fn plans() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn sample() -> Inspection {
-    let (node, id, clock) = (NodeId(1), ReplicaId(1), Timestamp::from_raw(7));
+    let node = NodeId(1);
+    let id = ReplicaId(1);
+    let clock = Timestamp::from_raw(7);
     let rows = Rows { interval: Interval::all(), shard: ShardId(1), last_commit: Some(clock), prefixes: [].into() };
     let txn = AttemptName { id: TxnId([3; 16]), attempt: "1".to_owned() };
     let replica = Replica {
@@ -59,7 +61,9 @@ pub(crate) fn sample() -> Inspection {
         locks: vec![Locks { txn, primary: Key("a".into()), keys: vec![Key("\0".into())] }],
         ..Replica::default()
     };
-    let (cluster, store) = (ClusterId([1; 16]), StoreId([2; 16]));
-    let (keyspaces, replicas) = (Keyspaces::default(), vec![replica]);
+    let cluster = ClusterId([1; 16]);
+    let store = StoreId([2; 16]);
+    let keyspaces = Keyspaces::default();
+    let replicas = vec![replica];
     Inspection { cluster, node, store, fingerprint: 1, clock, keyspaces, replicas, faults: Vec::new() }
 }

@@ -12,7 +12,8 @@ use drover_types::{Step, Timestamp};
 use crate::plan::{self, Plan};
 
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
-    let (map, mut registry) = (&plan.keyspace_map, old.keyspace_registry().cloned());
+    let map = &plan.keyspace_map;
+    let mut registry = old.keyspace_registry().cloned();
     // A catalog that may still roll back gets no history. Without a catalog, the nodes' own release decides the version.
     if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= features::HISTORY_IDS) {
         let lineage = &mut Arc::make_mut(registry.get_or_insert_default()).lineage;
@@ -23,8 +24,9 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
         return Vec::from_iter(registry.map(CatalogRow::Registry));
     }
     let mut registry = Arc::unwrap_or_clone(registry.unwrap_or_default());
-    (registry.version, registry.marker, registry.is_reserved) =
-        (map.version(), map.marker().cloned(), map.is_reserved());
+    registry.version = map.version();
+    registry.marker = map.marker().cloned();
+    registry.is_reserved = map.is_reserved();
     registry.freed = map.freed().to_vec();
     registry.lineage.breaks = map.breaks().to_vec();
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
@@ -69,7 +71,10 @@ fn record(old: &Catalog, keyspace: &Keyspace, planned: &plan::Keyspace, ceiling:
     let mut record = KeyspaceRecord::new(keyspace.clone());
     match old.keyspace(keyspace.id) {
         Some(before) if before.keyspace == *keyspace => record = KeyspaceRecord::clone(before),
-        Some(before) => (record.options, record.tries) = (before.options, before.tries.clone()),
+        Some(before) => {
+            record.options = before.options;
+            record.tries = before.tries.clone();
+        }
         None => {}
     }
     record.holds_gc = keyspace.state.is_adopting() || planned.purges;

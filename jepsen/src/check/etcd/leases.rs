@@ -21,7 +21,9 @@ struct Lease<'a> {
 }
 
 pub(super) fn check(ops: &[Op<'_>], events: &[Arrival<'_>], counts: &mut BTreeMap<String, u64>) -> Report {
-    let (mut report, mut leases, mut last) = (Report::default(), BTreeMap::<i64, Lease<'_>>::new(), BTreeMap::new());
+    let mut report = Report::default();
+    let mut leases = BTreeMap::<i64, Lease<'_>>::new();
+    let mut last = BTreeMap::new();
     for (id, op) in ops.iter().filter_map(|op| Some((op.invoke.value["lease"].as_i64()?, op))) {
         leases.entry(id).or_default().ops.push(op);
     }

@@ -21,7 +21,8 @@ pub fn check(watches: &[Watched], history: &[Event]) -> Verdict {
     let watched = watches.iter().find(|watched| watched.keys.is_empty() && watched.mode == Mode::Steady);
     let batches = watched.into_iter().flat_map(|watched| &watched.batches);
     let events: Vec<_> = batches.flat_map(|batch| batch.changes.iter().map(|change| (batch.time, change))).collect();
-    let (ops, mut counts) = (operations(history), BTreeMap::from([("events".to_owned(), events.len() as u64)]));
+    let ops = operations(history);
+    let mut counts = BTreeMap::from([("events".to_owned(), events.len() as u64)]);
     let Report { mut findings, unknown, omitted } = leases::check(&ops, &events, &mut counts);
     findings.extend(writes::check(&ops, &events));
     let unknown = unknown.or(events.is_empty().then(|| "no event was watched".to_owned()));

@@ -78,7 +78,10 @@ fn each_impossible_run_is_reported() {
         (|run| run.versions.push(put(60, "x", 5, 30, 3, 0)), "applied-twice"),
         (|run| run.ops[5].0 = Type::Fail, "refused-but-applied"),
         (
-            |run| (run.ops[5].0, run.ops[5].2["answer"]) = (Type::Ok, json!({"CompareFailed": null})),
+            |run| {
+                run.ops[5].0 = Type::Ok;
+                run.ops[5].2["answer"] = json!({"CompareFailed": null});
+            },
             "refused-but-applied",
         ),
         (|run| run.ops[4].3 = 40, "wrong-revision"),

@@ -10,7 +10,8 @@ use super::Arrival;
 use crate::check::watch::Change;
 
 pub(super) fn check(ops: &[Op<'_>], events: &[Arrival<'_>]) -> Vec<Finding> {
-    let (mut found, mut commits) = (Vec::new(), BTreeMap::<_, Vec<u64>>::new());
+    let mut found = Vec::new();
+    let mut commits = BTreeMap::<_, Vec<u64>>::new();
     for (_, Change { version, previous }) in events {
         let Some(value) = &version.value else { continue };
         commits.entry((version.key.as_str(), value.clone())).or_default().push(version.ts);

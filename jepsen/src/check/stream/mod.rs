@@ -106,7 +106,8 @@ impl<'a> Group<'a> {
 
     /// Every entry comes from one add.
     fn entries(&self) -> Vec<Finding> {
-        let (mut findings, mut ids) = (Vec::new(), BTreeMap::new());
+        let mut findings = Vec::new();
+        let mut ids = BTreeMap::new();
         for &Delivery { element, id: got, ended, op } in &self.deliveries {
             match self.adds.get(&element).filter(|add| may_have_happened(add) && add.invoke.index < ended) {
                 None => findings.push(self.finding("never-added", element, "was refused, or had not been sent", &[op])),
@@ -123,7 +124,8 @@ impl<'a> Group<'a> {
     fn takes(&self) -> Vec<Finding> {
         let is_short = |take: &&Op<'_>| take.ok().is_some_and(|end| messages(&end.value).len() < count(take));
         let short: Vec<_> = self.named("take").filter(is_short).collect();
-        let (mut findings, mut taken) = (Vec::new(), BTreeMap::new());
+        let mut findings = Vec::new();
+        let mut taken = BTreeMap::new();
         for (place, &Delivery { element, id, ended, op }) in self.deliveries.iter().enumerate() {
             if op.invoke.f != "take" {
                 continue;
@@ -163,7 +165,8 @@ impl<'a> Group<'a> {
 
     /// Nothing returns after an acknowledgement, not even to another acknowledgement.
     fn acks(&self) -> Vec<Finding> {
-        let (mut findings, mut acks) = (Vec::new(), BTreeMap::<u64, Vec<&Op<'_>>>::new());
+        let mut findings = Vec::new();
+        let mut acks = BTreeMap::<u64, Vec<&Op<'_>>>::new();
         for ack in self.named("ack") {
             let element = element(&ack.invoke.value);
             let others = acks.entry(element).or_default();

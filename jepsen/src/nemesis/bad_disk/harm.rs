@@ -96,7 +96,8 @@ impl Change {
         match self {
             Change::Flip => {
                 // Damage to the tail of a log looks like a crash.
-                let (at, mut byte) = (rng.random_range(written / 4..written / 2), [0_u8]);
+                let at = rng.random_range(written / 4..written / 2);
+                let mut byte = [0_u8];
                 file.read_exact_at(&mut byte, at)?;
                 let bit: u32 = rng.random_range(0..8);
                 file.write_all_at(&[byte[0] ^ (1 << bit)], at).map(|()| at)
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn only_a_live_file_is_flipped_truncated_and_deleted() {
-        let (dir, mut rng) = (tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
+        let dir = tempfile::tempdir().unwrap();
+        let mut rng = StdRng::seed_from_u64(1);
         let paths =
             ["store-1/7.sst", "snapshots/1/7.sst", "tables/a.sst"].map(|name| dir.path().join("groups/2").join(name));
         for path in &paths {

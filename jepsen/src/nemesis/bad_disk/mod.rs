@@ -86,7 +86,8 @@ impl Nemesis {
         affected: &BTreeSet<Replica>,
         rng: &mut StdRng,
     ) -> Result<Attempt> {
-        let (data, since) = (self.cluster.data_dir(node), self.cluster.log_len(node));
+        let data = self.cluster.data_dir(node);
+        let since = self.cluster.log_len(node);
         let mut change_file = |change: Change, kind: FileKind| {
             let (path, written) = kind.choose(&data, group, rng).context("the node has no such file yet")?;
             let offset = change.apply(&path, written, rng)?;
@@ -166,7 +167,8 @@ impl Nemesis {
 
     /// Copies a node's directory, and waits out the window in which a peer would not recognize that copy as old.
     async fn take_image(&self, node: u64) -> Result<()> {
-        let (data, image) = (self.cluster.data_dir(node), self.image(node));
+        let data = self.cluster.data_dir(node);
+        let image = self.image(node);
         if image.exists() {
             std::fs::remove_dir_all(&image)?;
         }

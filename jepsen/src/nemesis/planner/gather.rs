@@ -51,7 +51,8 @@ impl Loops<'_> {
         let client = &self.nemesis.client;
         let attempt = || async {
             let map = client.routes().await?;
-            let (route, first) = (route_of(&map.routes, key)?, GroupId(route_of(&map.routes, TIED[0])?.group_id));
+            let route = route_of(&map.routes, key)?;
+            let first = GroupId(route_of(&map.routes, TIED[0])?.group_id);
             if is_wanted(GroupId(route.group_id), first) {
                 return Ok(());
             }

@@ -174,7 +174,9 @@ impl Loops<'_> {
     /// its copy is deleted from a shard in use.
     async fn follow_audit(&self) {
         let Nemesis { client, recorder, .. } = self.nemesis;
-        let (mut started, mut next, mut abandoned_last) = (Started::default(), 0, false);
+        let mut started = Started::default();
+        let mut next = 0;
+        let mut abandoned_last = false;
         loop {
             sleep(POLL_INTERVAL).await;
             let mut events = client.audit_events(AUDIT_PAGE).await.unwrap_or_default();

@@ -80,8 +80,8 @@ impl Nemesis {
         ensure!(!stop.is_cancelled(), "the partition may have healed early");
         let logged = self.lines(node, since, TRUNCATED).into_iter().next().context("the log was not truncated")?;
         let group = GroupId(logged["group"].as_str().context("no group is named")?.parse()?);
-        let (kept, has) =
-            (logged["last_index"].as_u64().context("no entry is named")?, metric(&back.metrics, LAST, group)?);
+        let kept = logged["last_index"].as_u64().context("no entry is named")?;
+        let has = metric(&back.metrics, LAST, group)?;
         Ok((has > kept).then(|| format!("node {node} truncated group {group}'s log to {kept}, but it ends at {has}")))
     }
 
@@ -108,7 +108,8 @@ impl Nemesis {
         for _ in 0..BATCHES {
             required(self.client.put(moves.clone(), vec![b'v'; LARGE]).await)?;
         }
-        let (had, term) = (self.metric(node, LAST, group).await?, self.metric(node, TERM, group).await?);
+        let had = self.metric(node, LAST, group).await?;
+        let term = self.metric(node, TERM, group).await?;
         // The transfer does not return until the vote is written.
         let _ = tokio::time::timeout(RESUME_TIME, self.change_leader(group, &[])).await;
         let resume = async {
@@ -125,13 +126,14 @@ impl Nemesis {
     /// and a short `storage.flush_interval_ms`.
     pub(super) async fn replayed(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
-        let (group, leader) = (fixture.source, self.leader_of(fixture.source).await?);
+        let group = fixture.source;
+        let leader = self.leader_of(fixture.source).await?;
         self.lead(GroupId::DEFAULT, leader).await?;
         let node = self.cluster.replicas(group.0).into_iter().find(|node| *node != leader);
         let node = node.context("the group has only one replica")?;
         let cut = || self.cluster.net.change(|faults| faults.cut(OWNER, halves(&[node], &self.cluster.nodes())));
-        let (others, gateway) =
-            (self.through(leader).await?, self.cluster.plain_client(leader, REQUEST_TIMEOUT * 2).await?);
+        let others = self.through(leader).await?;
+        let gateway = self.cluster.plain_client(leader, REQUEST_TIMEOUT * 2).await?;
         cut()?;
         let late = Held::at(self, "write.timestamped", &[leader])?;
         let fenced = Held::at(self, "job.cut_over.unsent", &[leader])?;
@@ -218,8 +220,11 @@ impl Nemesis {
     /// short log retention.
     pub(super) async fn swapped(&self, swapped: Swapped) -> ProbeResult {
         let there = self.of(Arc::new(self.cluster.beside("swapped").await?), 1).await?;
-        let (cluster, group, node) = (&there.cluster, GroupId(2), 3);
-        let (data, kept) = (cluster.data_dir(node), cluster.data_dir(node).with_extension("kept"));
+        let cluster = &there.cluster;
+        let group = GroupId(2);
+        let node = 3;
+        let data = cluster.data_dir(node);
+        let kept = cluster.data_dir(node).with_extension("kept");
         let write = async || {
             for n in 0..BATCHES {
                 required(there.client.with_deadline(WAIT_TIMEOUT).put(format!("{n}{}", PREFIXES[0]), "1").await)?;
@@ -237,12 +242,14 @@ impl Nemesis {
             cluster.kill(node)?;
         }
         write().await?;
-        let (needs, until) = (there.metric(1, APPLIED, group).await?, Instant::now() + PURGE_TIMEOUT);
+        let needs = there.metric(1, APPLIED, group).await?;
+        let until = Instant::now() + PURGE_TIMEOUT;
         while there.metric(1, PURGED, group).await?.min(there.metric(2, PURGED, group).await?) < needs {
             ensure!(Instant::now() < until, "the peers did not purge their logs");
             write().await?;
         }
-        let (received, since) = (Held::at(&there, "snapshot.received", &[node])?, cluster.log_len(node));
+        let received = Held::at(&there, "snapshot.received", &[node])?;
+        let since = cluster.log_len(node);
         cluster.start_node(node)?;
         received.reached().await?;
         tokio::time::sleep(FLUSH_TIME).await;
@@ -266,7 +273,8 @@ impl Nemesis {
     /// or errors, so this uses a scratch cluster.
     pub(super) async fn wiped(&self) -> ProbeResult {
         let there = self.of(Arc::new(self.cluster.beside("wiped").await?), 1).await?;
-        let (cluster, node) = (&there.cluster, 3);
+        let cluster = &there.cluster;
+        let node = 3;
         cluster.kill(node)?;
         std::fs::remove_dir_all(cluster.data_dir(node))?;
         // The node would refuse to found on an empty directory if it could reach the cluster.

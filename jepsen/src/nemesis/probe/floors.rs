@@ -46,7 +46,8 @@ async fn is_expired(gateway: &Client, key: &str, then: Timestamp) -> Result<bool
 impl Nemesis {
     pub(super) async fn late_with_timestamp(&self, fixture: &Fixture) -> Result<LatePut<'_>> {
         let leader = self.leader_of(fixture.source).await?;
-        let (gateway, key) = (self.cluster.plain_client(leader, LONG_TIMEOUT).await?, fixture.moves.clone());
+        let gateway = self.cluster.plain_client(leader, LONG_TIMEOUT).await?;
+        let key = fixture.moves.clone();
         let held = Held::at(self, "write.timestamped", &[leader])?;
         let answer = AbortOnDropHandle::new(tokio::spawn(async move { gateway.put(key, "1").await }));
         held.reached().await?;
@@ -80,7 +81,8 @@ impl Nemesis {
     pub(super) async fn under_owner(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
         let late = self.late_with_timestamp(&fixture).await?;
-        let (then, key) = (late.then, vec![Bytes::from(fixture.moves.clone())]);
+        let then = late.then;
+        let key = vec![Bytes::from(fixture.moves.clone())];
         let exists =
             async || anyhow::Ok(required(self.client.batch_get(key.clone(), Some(then)).await)?.versions != [None]);
         self.wait_for_job(self.begin_move(&fixture.move_request).await?, stop).await?;
@@ -100,7 +102,8 @@ impl Nemesis {
         let id = self.begin_move(&fixture.move_request).await?;
         moving.reached().await?;
         tokio::time::sleep(RESTART_TIME).await;
-        let (then, since) = (self.now().await?, Instant::now());
+        let then = self.now().await?;
+        let since = Instant::now();
         self.collect(fixture.source).await?;
         ensure!(
             is_expired(&self.client, &fixture.stays, then).await?,

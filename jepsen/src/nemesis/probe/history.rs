@@ -113,8 +113,8 @@ impl Nemesis {
         let late = self.leader_of(fixture.source).await?;
         let gateway = self.cluster.plain_client(late, REQUEST_TIMEOUT * 2).await?;
         let held = Held::at(self, "write.timestamped", &[late])?;
-        let (keys, mut puts): (Vec<Bytes>, _) =
-            ((0..BURST).map(|n| format!("{}{n}", fixture.stays).into()).collect(), JoinSet::new());
+        let keys: Vec<Bytes> = (0..BURST).map(|n| format!("{}{n}", fixture.stays).into()).collect();
+        let mut puts: _ = JoinSet::new();
         for key in keys.clone() {
             let gateway = gateway.clone();
             // The read below checks the outcome.
@@ -188,7 +188,8 @@ impl Nemesis {
     /// leader, and its local replica knows only the first fence.
     pub(super) async fn old_seal(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
-        let (leader, driver) = (self.separate_leader(fixture.source).await?, self.leader_of(GroupId::DEFAULT).await?);
+        let leader = self.separate_leader(fixture.source).await?;
+        let driver = self.leader_of(GroupId::DEFAULT).await?;
         let third = self.cluster.nodes().into_iter().find(|node| ![leader, driver].contains(node));
         let third = third.context("needs three nodes")?;
         self.lead(fixture.move_request.target, third).await?;
@@ -218,7 +219,8 @@ impl Nemesis {
     /// The driver lifts a fence and sets another. Then a delayed duplicate of the first lift arrives.
     pub(super) async fn late_lift(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let fixture = self.fixture(rng).await?;
-        let (late, drivers) = (self.separate_leader(fixture.source).await?, drivers(&self.cluster));
+        let late = self.separate_leader(fixture.source).await?;
+        let drivers = drivers(&self.cluster);
         let cut_over = Held::at(self, "job.cut_over.unsent", &drivers)?;
         let id = self.begin_move(&fixture.move_request).await?;
         cut_over.reached().await?;
@@ -285,7 +287,9 @@ impl Nemesis {
             self.begin_move(&MoveRequest { max_bytes_per_second: Some(SLOW_COPY), ..fixture.move_request }).await?;
         let mut writers: JoinSet<()> = JoinSet::new();
         for writer in 0..4 {
-            let (client, key, value) = (self.client.clone(), format!("{}w{writer}", fixture.moves), value.clone());
+            let client = self.client.clone();
+            let key = format!("{}w{writer}", fixture.moves);
+            let value = value.clone();
             writers.spawn(async move {
                 loop {
                     // Ignore rejections; the next put keeps up the load.
@@ -305,7 +309,8 @@ impl Nemesis {
         for _ in 0..BURST / 2 {
             required(self.client.put(fixture.moves.clone(), value.clone()).await)?;
         }
-        let (took, were_slowed) = (began.elapsed(), are_slowed());
+        let took = began.elapsed();
+        let were_slowed = are_slowed();
         required(self.client.change_job(id, JobAction::Abandon, ACTOR).await)?;
         self.wait_for_job(id, stop).await?;
         ensure!(were_slowed, "the copy kept up with the writers");

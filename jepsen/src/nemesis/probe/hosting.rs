@@ -137,7 +137,8 @@ impl Nemesis {
         self.cluster.start_node(node)?;
         cut?;
         tokio::time::sleep(REQUEST_TIMEOUT).await;
-        let (logged, metrics) = (self.cluster.log_since(node, since), self.cluster.metrics(node).await);
+        let logged = self.cluster.log_since(node, since);
+        let metrics = self.cluster.metrics(node).await;
         self.cluster.net.change(|faults| faults.heal(OWNER))?;
         Ok(Restarted { logged, metrics: metrics.unwrap_or_default() })
     }

@@ -47,7 +47,8 @@ impl<'a> Injection<'a> {
 
 impl Nemesis {
     pub(super) async fn no_version(&self, rng: &mut StdRng) -> ProbeResult {
-        let ((node, _), fixture) = (self.two_nodes(rng)?, self.fixture(rng).await?);
+        let (node, _) = self.two_nodes(rng)?;
+        let fixture = self.fixture(rng).await?;
         let gateway = self.cluster.plain_client(node, REQUEST_TIMEOUT / 3).await?;
         let injection = Injection::on(self, InjectedBug::NoVersion, &[node])?;
         let written = gateway.put(fixture.moves.clone(), "1").await;
@@ -90,7 +91,8 @@ impl Nemesis {
             self.cluster.kill(node)?;
             self.cluster.start_node(node)?;
         } else {
-            let (key, map) = (self.fixture(rng).await?.moves, required(self.client.routes().await)?);
+            let key = self.fixture(rng).await?.moves;
+            let map = required(self.client.routes().await)?;
             let route = RouteId(route_of(&map, key.as_bytes())?.route_id);
             required(self.client.split_route(map.version, route, key, ACTOR).await)?;
         }

@@ -29,9 +29,10 @@ impl Nemesis {
     /// The first attempt stalls before locking its second key. The second attempt locks both and is rolled back.
     pub(super) async fn late_lock(&self, rng: &mut StdRng) -> ProbeResult {
         let (late, other) = self.two_nodes(rng)?;
-        let (mut first, mut second) =
-            (TxnClient::connect(self.url(late)).await?, TxnClient::connect(self.url(other)).await?);
-        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
+        let mut first = TxnClient::connect(self.url(late)).await?;
+        let mut second = TxnClient::connect(self.url(other)).await?;
+        let id = TxnId(rng.random());
+        let name = rng.random::<u32>();
         let [from, read, to] = PREFIXES.map(|prefix| Bytes::from(format!("{prefix}{name:08x}")));
         let keys = [from, to];
         let now = self.now().await?;
@@ -84,7 +85,8 @@ impl Nemesis {
 
     /// The keys that a transaction has locked.
     async fn locked_by(&self, id: TxnId) -> Result<Vec<Bytes>> {
-        let (mut locked, mut cursor) = (Vec::new(), None);
+        let mut locked = Vec::new();
+        let mut cursor = None;
         loop {
             let page = required(self.client.prepared_transactions(cursor).await)?;
             let next = page.cursor.clone();
@@ -100,9 +102,10 @@ impl Nemesis {
     /// lock.
     pub(super) async fn kept_alive(&self, rng: &mut StdRng) -> ProbeResult {
         let (late, other) = self.two_nodes(rng)?;
-        let (mut txns, gateway) =
-            (TxnClient::connect(self.url(late)).await?, self.cluster.plain_client(other, WAIT_TIMEOUT).await?);
-        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
+        let mut txns = TxnClient::connect(self.url(late)).await?;
+        let gateway = self.cluster.plain_client(other, WAIT_TIMEOUT).await?;
+        let id = TxnId(rng.random());
+        let name = rng.random::<u32>();
         let [primary, _, second] = PREFIXES.map(|prefix| Bytes::from(format!("{prefix}{name:08x}")));
         let now = self.now().await?;
         let request = TxnCommitRequest { timeout_ms: 0, ..puts(id, 1, now, &[primary.clone(), second]) };
@@ -112,7 +115,8 @@ impl Nemesis {
         let rollback = Held::at(self, "txn.rollback.unsent", &self.cluster.nodes())?;
         let is_kept = async {
             prepared.reached().await?;
-            let (mut readers, key) = (JoinSet::new(), primary.clone());
+            let mut readers = JoinSet::new();
+            let key = primary.clone();
             // The reader resolves the lock after its TTL. Resolution continues only while the reader waits.
             readers.spawn(async move { gateway.get(key).await.is_ok() });
             rollback.reached().await?;
@@ -135,7 +139,8 @@ impl Nemesis {
     pub(super) async fn reused(&self, rng: &mut StdRng) -> ProbeResult {
         let (node, _) = self.two_nodes(rng)?;
         let mut txns = TxnClient::connect(self.url(node)).await?;
-        let (id, name) = (TxnId(rng.random()), rng.random::<u32>());
+        let id = TxnId(rng.random());
+        let name = rng.random::<u32>();
         let [first, second, third] = PREFIXES.map(|prefix| Bytes::from(format!("{prefix}{name:08x}")));
         // Otherwise the first transaction leaves no trace at the second one's primary.
         let map = required(self.client.routes().await)?;
@@ -155,7 +160,8 @@ impl Nemesis {
 
     /// Returns an unused key outside the fixture's source group.
     async fn elsewhere(&self, fixture: &Fixture, rng: &mut StdRng) -> Result<Bytes> {
-        let (map, name) = (required(self.client.routes().await)?, rng.random::<u32>());
+        let map = required(self.client.routes().await)?;
+        let name = rng.random::<u32>();
         let mut keys = PREFIXES.into_iter().map(|prefix| Bytes::from(format!("{prefix}{name:08x}")));
         let is_elsewhere = |key: &Bytes| route_of(&map, key).is_ok_and(|route| route.group_id != fixture.source.0);
         keys.find(is_elsewhere).context("one group has all of the keys")
@@ -167,7 +173,8 @@ impl Nemesis {
         let fixture = self.fixture(rng).await?;
         let (node, _) = self.two_nodes(rng)?;
         let mut txns = TxnClient::connect(self.url(node)).await?;
-        let (id, keys) = (TxnId(rng.random()), [self.elsewhere(&fixture, rng).await?, fixture.moves.clone().into()]);
+        let id = TxnId(rng.random());
+        let keys = [self.elsewhere(&fixture, rng).await?, fixture.moves.clone().into()];
         let now = self.now().await?;
         let request = TxnCommitRequest { timeout_ms: LONG_TIMEOUT_MS, ..puts(id, 1, now, &keys) };
         let second = Held::at(self, "txn.prepare_secondary.unsent", &[node])?;
@@ -204,7 +211,9 @@ impl Nemesis {
             let request = TxnCommitRequest { timeout_ms: LONG_TIMEOUT_MS, ..puts(id, 1, self.now().await?, &keys) };
             anyhow::Ok(txns.commit(request).await?)
         };
-        let (first, second, drivers) = (TxnId(rng.random()), TxnId(rng.random()), drivers(&self.cluster));
+        let first = TxnId(rng.random());
+        let second = TxnId(rng.random());
+        let drivers = drivers(&self.cluster);
         let stale = Held::at(self, "routes.heard", &[node])?;
         let fence = Held::at(self, "move.fence_writes.unsent", &drivers)?;
         let seal = Held::at(self, "move.seal.unsent", &drivers)?;
@@ -243,7 +252,8 @@ impl Nemesis {
         let fixture = self.fixture(rng).await?;
         let (node, _) = self.two_nodes(rng)?;
         let mut txns = TxnClient::connect(self.url(node)).await?;
-        let (id, keys) = (TxnId(rng.random()), [self.elsewhere(&fixture, rng).await?, fixture.stays.clone().into()]);
+        let id = TxnId(rng.random());
+        let keys = [self.elsewhere(&fixture, rng).await?, fixture.stays.clone().into()];
         let now = self.now().await?;
         let read_keys = vec![fixture.moves.clone().into()];
         let request = TxnCommitRequest { read_keys, timeout_ms: LONG_TIMEOUT_MS, ..puts(id, 1, now, &keys) };

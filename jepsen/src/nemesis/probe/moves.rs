@@ -59,10 +59,12 @@ impl Nemesis {
     }
 
     pub(super) async fn too_late(&self, rng: &mut StdRng) -> ProbeResult {
-        let ((node, _), fixture) = (self.two_nodes(rng)?, self.fixture(rng).await?);
+        let (node, _) = self.two_nodes(rng)?;
+        let fixture = self.fixture(rng).await?;
         let gateway = self.cluster.plain_client(node, REQUEST_TIMEOUT).await?;
         let name = self.short_lived_key(&fixture).await?;
-        let (not_after, routed) = (name.not_after, Held::at(self, "request.routed", &[node])?);
+        let not_after = name.not_after;
+        let routed = Held::at(self, "request.routed", &[node])?;
         let resume = async {
             tokio::time::sleep(REQUEST_TIMEOUT / 3).await;
             drop(routed);
@@ -163,9 +165,10 @@ impl Nemesis {
 
     /// The stale map names the right group, so clients see nothing wrong. The ownership check detects any violation.
     pub(super) async fn old_map(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
-        let ((behind, other), fixture) = (self.two_nodes(rng)?, self.fixture(rng).await?);
-        let (gateway, others) =
-            (self.cluster.plain_client(behind, REQUEST_TIMEOUT / 3).await?, self.through(other).await?);
+        let (behind, other) = self.two_nodes(rng)?;
+        let fixture = self.fixture(rng).await?;
+        let gateway = self.cluster.plain_client(behind, REQUEST_TIMEOUT / 3).await?;
+        let others = self.through(other).await?;
         let _stale = Held::at(self, "routes.heard", &[behind])?;
         others.away_and_back(&fixture, &others.client, stop).await?;
         let _ = gateway.put(fixture.moves.clone(), "1").await;
@@ -302,7 +305,8 @@ impl Nemesis {
 
     pub(super) async fn too_many(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
         let prepare = Held::at(self, "move.prepare_import.unsent", &drivers(&self.cluster))?;
-        let (mut begun, mut refused) = (Vec::new(), false);
+        let mut begun = Vec::new();
+        let mut refused = false;
         while !refused && begun.len() <= MAX_MOVES {
             let fixture = self.fixture(rng).await?;
             match self.client.start_move(&fixture.move_request, ACTOR).await {

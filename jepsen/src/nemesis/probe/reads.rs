@@ -35,7 +35,8 @@ impl Nemesis {
         let leader = self.leader_of(fixture.source).await?;
         let mut kv = KvClient::connect(self.url(leader)).await?;
         let late = self.late_with_timestamp(&fixture).await?;
-        let (before, began) = (self.metric(leader, WAITED, fixture.source).await?, Instant::now());
+        let before = self.metric(leader, WAITED, fixture.source).await?;
+        let began = Instant::now();
         let resume = async {
             while self.metric(leader, WAITED, fixture.source).await? == before {
                 ensure!(began.elapsed() < REQUEST_TIMEOUT, "the read did not wait");
@@ -44,7 +45,8 @@ impl Nemesis {
             late.resume().await
         };
         let (got, put) = tokio::join!(kv.get(GetRequest { key: fixture.moves.clone().into(), options: None }), resume);
-        let (got, put) = (got?.into_inner(), put?);
+        let got = got?.into_inner();
+        let put = put?;
         ensure!(began.elapsed() < REQUEST_TIMEOUT / 3, "the read may have been retried after the put completed");
         let says_when = got.read_ts >= put.raw();
         Ok((!says_when).then(|| {
@@ -87,9 +89,10 @@ impl Nemesis {
 
     /// Reads from the source after the target has activated the range and before the source releases it.
     pub(super) async fn old_owner(&self, rng: &mut StdRng, stop: &CancellationToken) -> ProbeResult {
-        let ((behind, other), fixture) = (self.two_nodes(rng)?, self.fixture(rng).await?);
-        let (gateway, others) =
-            (self.cluster.plain_client(behind, REQUEST_TIMEOUT / 3).await?, self.through(other).await?);
+        let (behind, other) = self.two_nodes(rng)?;
+        let fixture = self.fixture(rng).await?;
+        let gateway = self.cluster.plain_client(behind, REQUEST_TIMEOUT / 3).await?;
+        let others = self.through(other).await?;
         let held = (
             Held::at(self, "routes.heard", &[behind])?,
             Held::at(self, "move.release.unproposed", &self.cluster.nodes())?,

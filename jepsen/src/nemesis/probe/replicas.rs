@@ -77,7 +77,8 @@ impl Leadership {
     /// The comparison goes on until there is a successor. Restarted voters first wait out the lease that they may have
     /// granted, so their election can take longer than [`COMPARE_TIME`].
     pub async fn check_deposed(&self) -> ProbeResult {
-        let (since, mut issued) = (Instant::now(), 0);
+        let since = Instant::now();
+        let mut issued = 0;
         for gateway in self.new.iter().cycle() {
             let limit = if issued > 0 { COMPARE_TIME } else { WAIT_TIMEOUT };
             if since.elapsed() >= limit {
@@ -175,7 +176,8 @@ impl Nemesis {
         let uncovered = Held::at(self, "oracle.ceiling", &[one])?;
         self.lead(GroupId::DEFAULT, one).await?;
         uncovered.reached().await?;
-        let (until, mut issued) = (Instant::now() + UNCOVERED, 0);
+        let until = Instant::now() + UNCOVERED;
+        let mut issued = 0;
         while Instant::now() < until {
             issued = issued.max(stamp(&first).await.unwrap_or(0));
         }
@@ -261,7 +263,8 @@ impl Nemesis {
         refused: &[&str],
         accepted: &str,
     ) -> Result<bool> {
-        let (there, node) = (self.of(Arc::new(self.cluster.beside("changed").await?), 1).await?, 3);
+        let there = self.of(Arc::new(self.cluster.beside("changed").await?), 1).await?;
+        let node = 3;
         for prefix in PREFIXES.repeat(20) {
             required(there.client.with_deadline(WAIT_TIMEOUT).put(prefix, "1").await)?;
         }
@@ -272,7 +275,8 @@ impl Nemesis {
     }
 
     async fn start_and_watch(&self, node: u64, refused: &[&str], accepted: &str) -> Result<bool> {
-        let (since, until) = (self.cluster.log_len(node), Instant::now() + DETECT_TIMEOUT);
+        let since = self.cluster.log_len(node);
+        let until = Instant::now() + DETECT_TIMEOUT;
         self.cluster.start_node(node)?;
         while Instant::now() < until {
             let has_ended = self.cluster.state(node) == State::Down;

@@ -107,8 +107,8 @@ impl Nemesis {
 
     pub(super) async fn two_attempts(&self, rng: &mut StdRng) -> ProbeResult {
         let (one, other) = self.two_nodes(rng)?;
-        let (mut one, mut other) =
-            (TxnClient::connect(self.url(one)).await?, TxnClient::connect(self.url(other)).await?);
+        let mut one = TxnClient::connect(self.url(one)).await?;
+        let mut other = TxnClient::connect(self.url(other)).await?;
         for _ in 0..TWICE {
             let name: u32 = rng.random();
             let [from, _, to] = PREFIXES;

@@ -18,7 +18,8 @@ pub async fn append(client: &AwsClient, request: &Value) -> Result<Completion, E
     let steps: Vec<_> = steps.iter().map(|step| (step[1].as_str().expect("a key"), step[2].as_u64())).collect();
     let names = steps.iter().filter(|(_, element)| element.is_none()).map(|(name, _)| *name).collect();
     let lists = read(client, names).await.map_err(Error::for_read)?;
-    let (mut completion, mut appended) = (Completion::ok(request.clone()), BTreeMap::<_, Vec<u64>>::new());
+    let mut completion = Completion::ok(request.clone());
+    let mut appended = BTreeMap::<_, Vec<u64>>::new();
     for (place, (name, element)) in steps.iter().enumerate() {
         let own = appended.entry(*name).or_default();
         match element {

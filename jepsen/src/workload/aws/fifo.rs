@@ -71,7 +71,8 @@ fn delivery(message: &Value) -> Result<Value, Error> {
 
 /// Receives and deletes until a poll that outlasts the visibility timeout finds nothing.
 pub async fn drain(client: &AwsClient, recorder: &Recorder, who: &ClientInfo) -> Result<(), String> {
-    let (deadline, mut received) = (Instant::now() + DRAIN_TIMEOUT, VecDeque::new());
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    let mut received = VecDeque::new();
     while Instant::now() < deadline {
         let request = match received.pop_front() {
             Some(value) => Request { f: "delete", value },

@@ -112,7 +112,8 @@ async fn audit(client: &AwsClient) -> Result<(Vec<Value>, Vec<Vec<Value>>), Erro
 }
 
 async fn scan(client: &AwsClient, index: Option<&str>) -> Result<Vec<Value>, Error> {
-    let (mut input, mut items) = (json!({"TableName": TABLE, "Limit": 7}), Vec::new());
+    let mut input = json!({"TableName": TABLE, "Limit": 7});
+    let mut items = Vec::new();
     if let Some(index) = index {
         input["IndexName"] = index.into();
     }

@@ -51,7 +51,8 @@ impl AwsClient {
         }
         let all = Rotation::new(addresses);
         let client = Self { own: all.clone(), all, rows: native.keyspace("dynamodb").await? };
-        let (native, mut keys) = (native.with_deadline(READY_TIMEOUT), Vec::new());
+        let native = native.with_deadline(READY_TIMEOUT);
+        let mut keys = Vec::new();
         if kinds.iter().any(|kind| *kind != Kind::Fifo) {
             wait_until("the table", READY_TIMEOUT, async || index::create(&client).await).await?;
             keys.extend(spread(&native, "dynamodb", index::TABLE).await?);

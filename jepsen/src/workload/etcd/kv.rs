@@ -28,7 +28,8 @@ impl WorkloadClient for EtcdClient {
             Action::Delete => self.call(delete).await.map(|response| (response.header, response.deleted > 0))?,
             Action::Cas { expect, update } => {
                 let success = vec![update.map_or(delete.into(), |value| put(&key, value).into())];
-                let (compare, failure) = (vec![self.compare(&key, expect)], vec![get(&key).into()]);
+                let compare = vec![self.compare(&key, expect)];
+                let failure = vec![get(&key).into()];
                 let response = self.call(pb::TxnRequest { compare, success, failure }).await?;
                 if !response.succeeded {
                     return self.seen(found(&response).next().flatten()).map(Reply::CompareFailed);
@@ -41,7 +42,8 @@ impl WorkloadClient for EtcdClient {
     }
 
     async fn transact(&self, steps: &mut [(String, Step)]) -> Result<Option<u64>, Error> {
-        let (mut txn, mut lists) = (pb::TxnRequest::default(), BTreeMap::new());
+        let mut txn = pb::TxnRequest::default();
+        let mut lists = BTreeMap::new();
         for (key, step) in &*steps {
             if matches!(step, Step::Append(_)) && !lists.contains_key(key) {
                 let list = self.read_for(&mut txn, key).await?;
@@ -49,7 +51,8 @@ impl WorkloadClient for EtcdClient {
             }
         }
         // A Txn may put a key only once, so a read between two writes gets its value here. The node answers all others.
-        let (mut unsent, mut local_reads) = (BTreeMap::new(), Vec::new());
+        let mut unsent = BTreeMap::new();
+        let mut local_reads = Vec::new();
         for (index, (key, step)) in steps.iter().enumerate() {
             let value = match step {
                 Step::Write(value) => value.to_string(),
@@ -146,7 +149,8 @@ impl EtcdClient {
             Expect::Value(value) => (CompareTarget::Value, Equal, TargetUnion::Value(value.to_string().into())),
             Expect::Version(ts) => (CompareTarget::Mod, Equal, TargetUnion::ModRevision(self.revision(ts))),
         };
-        let (key, range_end) = (key.to_owned().into(), Bytes::new());
+        let key = key.to_owned().into();
+        let range_end = Bytes::new();
         pb::Compare { result: result.into(), target: target.into(), key, range_end, target_union: Some(operand) }
     }
 

@@ -19,7 +19,8 @@ pub async fn lease(client: &EtcdClient, request: &Request) -> Result<Completion,
 }
 
 async fn send(client: &EtcdClient, Request { f, value }: &Request) -> Result<Completion, Status> {
-    let (node, mut completion) = (client.next_node(), Completion::ok(value.clone()));
+    let node = client.next_node();
+    let mut completion = Completion::ok(value.clone());
     let [id, ttl] = ["lease", "ttl"].map(|name| value[name].as_i64().unwrap_or(0));
     let found = match *f {
         "grant" => node.call(pb::LeaseGrantRequest { id, ttl }).await.map(|_| true),

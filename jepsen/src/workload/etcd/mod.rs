@@ -48,7 +48,8 @@ impl EtcdClient {
     /// # Errors
     /// If the cluster does not respond.
     pub async fn prepare(cluster: &Cluster, native: &Client) -> anyhow::Result<(Self, Bytes)> {
-        let (mut nodes, native) = (Vec::new(), native.with_deadline(READY_TIMEOUT));
+        let mut nodes = Vec::new();
+        let native = native.with_deadline(READY_TIMEOUT);
         for node in cluster.nodes() {
             let endpoint = Endpoint::from_shared(format!("http://{}", cluster.net.addresses(node).protocol))?;
             let client = drover_etcdtypes::Client::new(endpoint.connect_lazy());

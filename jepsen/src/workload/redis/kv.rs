@@ -69,7 +69,8 @@ impl WorkloadClient for RedisClient {
 
     async fn open_accounts(&self, keys: &[String], balance: i64) -> Result<(), Error> {
         // An attempt that commits late must not undo transfers.
-        let (mut command, deadline) = (words(&["MSETNX"]), Instant::now() + READY_TIMEOUT);
+        let mut command = words(&["MSETNX"]);
+        let deadline = Instant::now() + READY_TIMEOUT;
         command.extend(keys.iter().flat_map(|key| [key.clone(), balance.to_string()]));
         loop {
             match self.connect().await?.call(&command).await {

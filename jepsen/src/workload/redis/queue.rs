@@ -9,7 +9,8 @@ use super::{RedisClient, element};
 use crate::workload::Request;
 
 pub async fn queue(client: &RedisClient, Request { f, value }: &Request) -> Result<Completion, Error> {
-    let (mut node, mut completion) = (client.connect().await?, Completion::ok(value.clone()));
+    let mut node = client.connect().await?;
+    let mut completion = Completion::ok(value.clone());
     let key = value["key"].as_str().expect("keys are strings");
     let elements = match *f {
         "push" => {

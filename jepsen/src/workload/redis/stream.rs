@@ -35,7 +35,8 @@ pub fn final_requests() -> Vec<Request> {
 
 pub async fn stream(client: &RedisClient, Request { f, value }: &Request) -> Result<Completion, Error> {
     let [key, group, consumer, id] = ["key", "group", "consumer", "id"].map(|name| value[name].as_str().unwrap_or(""));
-    let (count, block) = (&value["count"], if value["blocks"] == true { "BLOCK 300" } else { "" });
+    let count = &value["count"];
+    let block = if value["blocks"] == true { "BLOCK 300" } else { "" };
     let line = match *f {
         "add" => format!("XADD {key} * element {:04096}", value["element"].as_u64().expect("an add has an element")),
         "ack" => format!("XACK {key} {group} {id}"),

@@ -34,7 +34,8 @@ impl Watcher {
     async fn stream(&mut self, client: &EtcdClient, until: Option<Instant>) -> Result<(), Error> {
         let pb::RangeRequest { key, range_end, .. } = list(self.seen.keys.as_bytes());
         let start_revision = client.revision(self.resolved().raw()) + 1;
-        let (prev_kv, progress_notify) = (true, true);
+        let prev_kv = true;
+        let progress_notify = true;
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision, prev_kv, progress_notify, ..Default::default() };
         let progress = stream::repeat(()).then(|()| sleep(PROGRESS_INTERVAL));
@@ -71,14 +72,16 @@ impl Watcher {
             changes
                 .push(Change { version, previous: event.prev_kv.map(|kv| self.key_value(client, &kv)).transpose()? });
         }
-        let (time, resolved) = (self.recorder.now(), client.at(response.header));
+        let time = self.recorder.now();
+        let resolved = client.at(response.header);
         self.seen.batches.push(Batch { time, resolved, changes, scan: None });
         Ok(())
     }
 
     /// Lists the keys at the last header, each page through the next node that responds. The counts end the list.
     pub(super) async fn list_etcd(&self, client: &EtcdClient) -> Result<Vec<Version>, Error> {
-        let (revision, mut rows) = (client.revision(self.resolved().raw()), Vec::new());
+        let revision = client.revision(self.resolved().raw());
+        let mut rows = Vec::new();
         let mut request = pb::RangeRequest { revision, limit: PAGE_ROWS, ..list(self.seen.keys.as_bytes()) };
         loop {
             match client.call(request.clone()).await {

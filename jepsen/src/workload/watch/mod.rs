@@ -52,7 +52,8 @@ impl Watchers {
         let mut all = Self { client, end: Arc::default(), give_up: CancellationToken::new(), tasks: JoinSet::new() };
         for (turn, (clients, (keys, mode))) in sides.iter().flat_map(|side| WATCHERS.map(|one| (side, one))).enumerate()
         {
-            let (keyspace, keys) = (clients.own.keyspace_name().to_owned(), keys.to_owned());
+            let keyspace = clients.own.keyspace_name().to_owned();
+            let keys = keys.to_owned();
             // On the old prefix, watching all of `default` also shows any event that leaks with its route key.
             let interval = if keys.is_empty() { Interval::all() } else { clients.below(&keys) };
             let mut watcher = Watcher {
@@ -175,7 +176,8 @@ impl Watcher {
             let previous = event.previous.as_ref().map(|previous| self.live(&event.key, previous)).transpose()?;
             changes.push(Change { version, previous });
         }
-        let (time, resolved) = (self.recorder.now(), batch.resolved_ts.raw());
+        let time = self.recorder.now();
+        let resolved = batch.resolved_ts.raw();
         self.seen.batches.push(Batch { time, resolved, changes, scan: None });
         Ok(())
     }
@@ -186,7 +188,8 @@ impl Watcher {
             Some(etcd) => self.list_etcd(etcd).await?,
             None => self.list(client).await?,
         };
-        let (time, resolved) = (self.recorder.now(), self.resolved().raw());
+        let time = self.recorder.now();
+        let resolved = self.resolved().raw();
         self.seen.batches.push(Batch { time, resolved, changes: Vec::new(), scan: Some(rows) });
         Ok(())
     }
@@ -195,7 +198,8 @@ impl Watcher {
     async fn list(&self, client: Client) -> Result<Vec<Version>, Error> {
         let query = ScanQuery::new(self.interval.clone()).at(self.resolved()).page(40, 0);
         let reverse = self.turn.is_multiple_of(2);
-        let (mut pages, mut rows) = (client.scan(if reverse { query.reverse() } else { query }), Vec::new());
+        let mut pages = client.scan(if reverse { query.reverse() } else { query });
+        let mut rows = Vec::new();
         while let Some(page) = pages.next_page().await? {
             for entry in page.entries {
                 rows.push(self.live(&entry.key, &entry.version)?);

@@ -39,7 +39,8 @@ pub(super) fn catalog_command_seeds() -> Vec<Vec<u8>> {
         CatalogCommandKind::Freeze,
     ];
     let encode = |kind| {
-        let (request_id, actor) = (RequestId([7; 16]), "operator".to_owned());
+        let request_id = RequestId([7; 16]);
+        let actor = "operator".to_owned();
         let command = CatalogCommand::new(request_id, actor, kind);
         drover_fsm::encode_catalog_command(&command).expect("the seed is valid").to_vec()
     };

@@ -176,7 +176,8 @@ const fn same(mut one: &[u8], mut other: &[u8]) -> bool {
         if *a != *b {
             return false;
         }
-        (one, other) = (rest, others);
+        one = rest;
+        other = others;
     }
     one.is_empty() && other.is_empty()
 }
@@ -540,6 +541,7 @@ fn identity(bytes: &[u8]) -> bool {
 }
 
 fn identity_seeds() -> Vec<Vec<u8>> {
-    let (cluster, store) = (ClusterId([0xc1; 16]), StoreId([0x5e; 16]));
+    let cluster = ClusterId([0xc1; 16]);
+    let store = StoreId([0x5e; 16]);
     vec![Identity { format: 1, cluster, node: NodeId(7), store }.encode()]
 }

@@ -88,7 +88,8 @@ fn sum() -> Option<stored::RowSum> {
 pub(super) fn commands() -> Vec<stored::command::Body> {
     use stored::import_chunk::Rows;
     use stored::move_command::Step;
-    let (version, record) = (stored::RowKind::Version.into(), stored::RowKind::Record.into());
+    let version = stored::RowKind::Version.into();
+    let record = stored::RowKind::Record.into();
     let copied = stored::CopiedRows {
         kind: version,
         from: "f".into(),

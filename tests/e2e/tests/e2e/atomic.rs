@@ -13,7 +13,8 @@ use crate::upgrade::{OWN_VERSION, cluster_version};
 #[tokio::test(flavor = "multi_thread")]
 async fn every_operation_applies_once_through_a_move_and_a_failover() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
-    let (client, stop) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), CancellationToken::new());
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let stop = CancellationToken::new();
     cluster_version(&client, OWN_VERSION).await;
     let mut watch = client.watch(WatchQuery::new(Interval::point("c/count"))).await.unwrap();
     client.put("c/last", vec![0; 300_000]).await.unwrap();
@@ -61,7 +62,8 @@ async fn every_operation_applies_once_through_a_move_and_a_failover() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_print_their_results_and_bad_input_changes_nothing() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     cluster_version(&client, OWN_VERSION).await;
     for (line, code, out, err) in [
         ("swap k -1", 0, "", "had no value"),

@@ -21,7 +21,8 @@ async fn wait_deposed(cluster: &Cluster, node: NodeId) {
 async fn assert_serves(cluster: &Cluster, nodes: &[u64]) {
     let through = async |node: u64, prefix: &str| {
         let client = cluster.client_of(NodeId(node)).await.unwrap().with_deadline(TIMEOUT);
-        let (key, value) = (format!("{prefix}{node}"), rand::random::<u64>().to_string());
+        let key = format!("{prefix}{node}");
+        let value = rand::random::<u64>().to_string();
         client.put(key.clone(), value.clone()).await.unwrap();
         assert_eq!(client.get(key).await.unwrap().unwrap().value, value);
         assert!(client.count(Interval::all(), None).await.unwrap() > 0);

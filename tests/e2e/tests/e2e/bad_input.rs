@@ -113,7 +113,8 @@ async fn oversized(kv: &mut KvClient<Channel>) -> Vec<(&'static str, Reason, Res
     };
     let scan = |range| v1::ScanRequest { range, ..v1::ScanRequest::default() };
     let clear = |range, options| v1::DeleteRangeRequest { range, options, ..v1::DeleteRangeRequest::default() };
-    let (invalid, large) = (Reason::InvalidArgument, Reason::KeyTooLarge);
+    let invalid = Reason::InvalidArgument;
+    let large = Reason::KeyTooLarge;
     let century = 100 * 365 * 24 * 3_600 * 1_000;
     vec![
         ("put, 65-byte idempotency key", invalid, kv.put(put(0, named(65))).await.map(drop)),
@@ -306,7 +307,8 @@ async fn call_with_wrong_type<M: prost::Message + Default + 'static, A: prost::M
     let channel = Channel::from_shared(format!("http://{}", cluster.endpoints()[0])).unwrap().connect().await.unwrap();
     let mut grpc = tonic::client::Grpc::new(channel);
     grpc.ready().await.unwrap();
-    let (method, codec) = (PathAndQuery::from_static(method), tonic_prost::ProstCodec::<M, A>::default());
+    let method = PathAndQuery::from_static(method);
+    let codec = tonic_prost::ProstCodec::<M, A>::default();
     grpc.streaming(tonic::Request::new(stream::iter(messages)), method, codec).await.map(tonic::Response::into_inner)
 }
 

@@ -67,7 +67,8 @@ async fn a_lagging_replica_catches_up_by_snapshot() {
 #[ignore = "deep tier"]
 async fn a_node_that_returns_before_dead_after_needs_no_snapshot_though_writes_exceed_log_retention() {
     let cluster = Cluster::builder().data_groups(1).set("storage.flush_interval_ms", 2_000).start().await.unwrap();
-    let (client, group) = (cluster.client_of(NodeId(1)).await.unwrap(), cluster.data_groups()[0]);
+    let client = cluster.client_of(NodeId(1)).await.unwrap();
+    let group = cluster.data_groups()[0];
     client.set_balance_policy("dead_after", "1h", "test").await.unwrap();
     let flushed = async || {
         let status = cluster.node_status(NodeId(1)).await.unwrap();

@@ -35,7 +35,8 @@ pub fn noise() -> Bytes {
 
 async fn loaded(builder: ClusterBuilder, megabytes: u64) -> (Cluster, Client) {
     let cluster = builder.start().await.unwrap();
-    let (client, value) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), noise());
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let value = noise();
     cluster_version(&client, OWN_VERSION).await;
     cluster.lead(GroupId(2), FIRST, TIMEOUT).await.unwrap();
     for batch in 0..megabytes {
@@ -70,7 +71,8 @@ pub async fn reads_of(cluster: &Cluster, node: NodeId, work: impl Future<Output 
 
 async fn back_up_and_resume_a_watch(megabytes: u64) {
     let (cluster, client) = loaded(builder(1), megabytes).await;
-    let (cli, create) = (Cli::of(&cluster), format!("backup create {}", cluster.dir().join("backups").display()));
+    let cli = Cli::of(&cluster);
+    let create = format!("backup create {}", cluster.dir().join("backups").display());
     cli.json(&create).await;
     let after_ts = client.now().await.unwrap().raw();
     let written = client.put("a/0007/new", "v").await.unwrap();

@@ -116,7 +116,8 @@ async fn routes_are_listed_shown_and_split() {
     let mut cluster = Cluster::builder().data_groups(2).start().await.unwrap();
     let cli = Cli::of(&cluster);
     let listed = cli.json("route list").await;
-    let (version, routes) = (listed["version"].as_u64().unwrap(), &listed["routes"]);
+    let version = listed["version"].as_u64().unwrap();
+    let routes = &listed["routes"];
     assert_eq!(numbers(routes, "group"), [2, 3]);
     assert_eq!((&routes[0]["end"], routes[1].get("end")), (&"n".into(), None));
     let text = cli.text("route list").await;
@@ -445,7 +446,8 @@ pub async fn with_lost_transaction(builder: ClusterBuilder) -> (Cluster, TxnId) 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_blocked_by_an_old_lock_fails_without_fencing_and_succeeds_on_retry() {
     let (cluster, txn) = with_lost_transaction(Cluster::builder().set("migration.catch_up_ms", 3_000)).await;
-    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     all_can_move(&client).await;
     let now_ms = async || client.put("y", "").await.unwrap().physical().unix_ms();
     let locked_by = now_ms().await;
@@ -468,7 +470,8 @@ async fn a_job_blocked_by_an_old_lock_fails_without_fencing_and_succeeds_on_retr
 #[tokio::test(flavor = "multi_thread")]
 async fn orphaned_locks_are_listed_kept_alive_and_resolved_manually() {
     let (cluster, id) = with_lost_transaction(Cluster::builder()).await;
-    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap());
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap();
     let listed = cli.json("txn list").await;
     assert_eq!((listed["id"].as_str(), listed["primary"].as_str()), (Some(&*id.to_string()), Some("a")), "{listed}");
     assert_eq!(listed["keys"].as_array().unwrap().len(), 2, "{listed}");

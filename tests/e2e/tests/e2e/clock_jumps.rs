@@ -58,7 +58,8 @@ async fn assert_time_is_right(client: &Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_wrong_clock_moves_no_time_and_health_names_it() {
     let redis = Redis::start(Cluster::builder().data_groups(1).with_preload()).await;
-    let (cluster, mut locker) = (&redis.cluster, redis.client(3).await);
+    let cluster = &redis.cluster;
+    let mut locker = redis.client(3).await;
     let client = cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT);
     cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
     set_ms_ahead(cluster, 2, 45_000);
@@ -87,7 +88,8 @@ async fn one_wrong_clock_moves_no_time_and_health_names_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_lasts_for_its_ttl_across_a_failover() {
     let redis = Redis::start(Cluster::builder().data_groups(1)).await;
-    let (cluster, mut locker) = (&redis.cluster, redis.client(3).await);
+    let cluster = &redis.cluster;
+    let mut locker = redis.client(3).await;
     let client = cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT);
     cluster.lead(GroupId(2), NodeId(3), TIMEOUT).await.unwrap();
     cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
@@ -114,7 +116,8 @@ async fn a_lock_lasts_for_its_ttl_across_a_failover() {
 #[ignore = "deep tier"]
 async fn the_ceiling_outlasts_a_commit_of_500_ms_and_delays_a_failover_by_at_most_250_ms() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (oracle, point) = (cluster.node(NodeId(1)), Place::OracleCeiling.into());
+    let oracle = cluster.node(NodeId(1));
+    let point = Place::OracleCeiling.into();
     let client = cluster.client_of(oracle.id()).await.unwrap().with_deadline(TIMEOUT);
     let impatient = client.clone().with_deadline(Duration::from_secs(2));
     // On a busy machine, a renewal can begin late or the test can see it late. Both only hide a part of the headroom.
@@ -124,7 +127,8 @@ async fn the_ceiling_outlasts_a_commit_of_500_ms_and_delays_a_failover_by_at_mos
         assert_time_is_right(&client).await;
         oracle.arm(None, Some(point)).unwrap();
         oracle.wait_held(point, 1, TIMEOUT).await.unwrap();
-        let (held, mut last) = (now_ms(), 0);
+        let held = now_ms();
+        let mut last = 0;
         while last < held + 2_000
             && let Ok(time) = time_ms(&impatient).await
         {

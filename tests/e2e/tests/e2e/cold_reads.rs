@@ -50,14 +50,16 @@ async fn a_node_serves_while_many_reads_wait_for_the_disk() {
     let split = Split::At((1..=groups).map(|group| key(group, 0).to_vec()).collect());
     let builder = Cluster::builder().nodes(1).data_groups(u64::from(groups) + 1).split(split).with_preload();
     let cluster = builder.set("storage.flush_interval_ms", 3_600_000).start().await.unwrap();
-    let (node, client) = (cluster.node(NodeId(1)), cluster.client().await.unwrap());
+    let node = cluster.node(NodeId(1));
+    let client = cluster.client().await.unwrap();
     for key in (0..groups).flat_map(|group| (0..8).map(move |n| key(group, n))) {
         client.put(key, value()).await.unwrap();
     }
     // This flushes the stores and empties the cache.
     node.terminate(TIMEOUT).await.unwrap();
     cluster.start_all(TIMEOUT).await.unwrap();
-    let (disk, client) = (node.faults(), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let disk = node.faults();
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     let assert_serves = async || {
         client.put(key(groups, 0), "warm").await.unwrap();
         assert!(client.get(key(groups, 0)).await.unwrap().is_some());

@@ -29,7 +29,8 @@ pub async fn falsify(node: &Node, group: GroupId) {
     {
         let dir = node.data_dir().join(format!("groups/{group}"));
         let (_, fsm) = FsmStateMachine::open(StoreEnv::new(StoreEnvOptions::default()).unwrap(), &dir, group).unwrap();
-        let (store, key) = (fsm.store(), LogicalKey::plain("z"));
+        let store = fsm.store();
+        let key = LogicalKey::plain("z");
         let shard = fsm.state().owned.last().map_or(ShardId(1), |owned| owned.shard);
         let commit_ts = store.snapshot().newest(shard, &key).unwrap().map_or(Timestamp::from_raw(1), |(at, _)| at);
         let mut batch = store.batch();
@@ -54,7 +55,8 @@ async fn wait_for_a_pass(cluster: &Cluster) {
 async fn a_leader_or_a_follower_that_differs_from_the_majority_is_replaced() {
     // A group is compared only while node 3 leads it.
     let cluster = Cluster::builder().data_groups(1).set_on(NodeId(3), INTERVAL, 500).start().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     // The difference lies in the second span.
     for key in 0..10 {
         client.put(key.to_string(), vec![0; 512 << 10]).await.unwrap();
@@ -139,7 +141,8 @@ async fn garbage_collection_moves_snapshots_and_crashes_cause_no_difference() {
 async fn an_adoption_a_merge_and_a_drop_each_meet_a_rebuild_and_cause_no_difference() {
     let builder = Cluster::builder().data_groups(2).set(INTERVAL, 200).set("storage.flush_interval_ms", 600_000);
     let cluster = builder.start().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     for n in 0..30 {
         client.put(format!("app/{}", n % 9), vec![n; 1 << 10]).await.unwrap();
         client.delete(format!("app/{}", n % 4)).await.unwrap();

@@ -196,7 +196,8 @@ async fn without_repairs_a_node_waits_until_its_missing_raft_log_is_restored() {
         client.put(format!("key {n}"), "v").await.unwrap();
     }
     let node = cluster.node(NodeId(3));
-    let (log, away) = (node.data_dir().join("raftlog"), cluster.dir().join("away"));
+    let log = node.data_dir().join("raftlog");
+    let away = cluster.dir().join("away");
     node.kill().unwrap();
     std::fs::rename(&log, &away).unwrap();
     node.start().unwrap();

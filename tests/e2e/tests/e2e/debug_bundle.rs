@@ -22,7 +22,8 @@ fn read(archive: &Path, member: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
     let redis = Redis::start(Cluster::builder().data_groups(1).with_tls()).await;
-    let (cluster, cli) = (&redis.cluster, Cli::of(&redis.cluster));
+    let cluster = &redis.cluster;
+    let cli = Cli::of(&redis.cluster);
     let root = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     let token = crate::http::token(&root, "watcher", "monitor").await;
     root.put("planted-key", "planted-value").await.unwrap();
@@ -57,7 +58,8 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
     assert!(read(&part, "health.json").contains("no_majority") && read(&part, "status.json").contains("replicas"));
     assert!(read(&part, "node-1/warnings.txt").contains("refused a connection"));
 
-    let (all, key) = (read(&whole, "") + &read(&part, ""), fs::read_to_string(cluster.certs().dir().join("node.key")));
+    let all = read(&whole, "") + &read(&part, "");
+    let key = fs::read_to_string(cluster.certs().dir().join("node.key"));
     let cluster_key = fs::read_to_string(cluster.certs().dir().join("cluster.key")).unwrap();
     for secret in ["planted", cluster_key.trim(), &token[token.len() - 16..], key.unwrap().lines().nth(2).unwrap()] {
         assert_eq!(all.lines().find(|line| line.contains(secret)), None);
@@ -68,7 +70,8 @@ async fn a_bundle_has_every_node_no_secret_and_needs_no_majority() {
 #[ignore = "deep tier"]
 async fn a_node_gives_its_report_after_a_long_outage_and_a_restart_without_a_majority() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
-    let (cli, archive) = (Cli::of(&cluster), cluster.dir().join("bundle"));
+    let cli = Cli::of(&cluster);
+    let archive = cluster.dir().join("bundle");
     cluster.nodes()[1].kill().unwrap();
     cluster.nodes()[2].stop().unwrap();
     // The node's copy of the users lasts a minute.

@@ -15,7 +15,9 @@ use futures::{StreamExt, TryStreamExt};
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_agree_despite_different_settings_clocks_and_route_caches() {
     const HOUR_MS: i64 = 3_600_000;
-    let (one, two, three) = (NodeId(1), NodeId(2), NodeId(3));
+    let one = NodeId(1);
+    let two = NodeId(2);
+    let three = NodeId(3);
     let mut cluster = Cluster::builder()
         .data_groups(2)
         .set_on(one, "limits.scan_rows", 7)
@@ -86,7 +88,8 @@ async fn commands(client: &Client, round: usize) {
 /// Settles idempotent writes, some of which were never sent, and deletes a range.
 async fn settles_and_deletes(client: &Client, round: usize) {
     for n in 0..20 {
-        let (key, name) = (format!("s{n:04}"), client.new_idempotency());
+        let key = format!("s{n:04}");
+        let name = client.new_idempotency();
         let sent = n % 2 == 0;
         if sent {
             let kind = WriteKind::Put { key: key.clone().into(), value: format!("{round}").into(), ttl_ms: None };

@@ -72,7 +72,8 @@ async fn metrics_and_status_report_the_same_disk_usage() {
         let before = status().await;
         let metrics = http_get(&cluster.node(node).admin_address(), "/metrics").await.unwrap().body;
         let named = metrics.lines().find_map(|line| line.strip_prefix("drover_disk_used_bytes ")).unwrap();
-        let (reported, after) = (named.parse::<u64>().unwrap(), status().await);
+        let reported = named.parse::<u64>().unwrap();
+        let after = status().await;
         // The node measures its usage periodically, possibly between these calls.
         match before == after && before > 0 {
             true if reported == before => Ok(()),
@@ -237,7 +238,9 @@ async fn a_full_node_transfers_leadership_to_nodes_with_space_as_root() {
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
 async fn a_full_node_transfers_leadership_despite_an_unreachable_peer_as_root() {
-    let (full, unreachable, reachable) = (NodeId(1), NodeId(2), NodeId(3));
+    let full = NodeId(1);
+    let unreachable = NodeId(2);
+    let reachable = NodeId(3);
     let (cluster, disks) = three_nodes(&[full]).await;
     let admin = cluster.client().await.unwrap();
     for group in cluster.groups() {
@@ -276,7 +279,8 @@ async fn replicas_that_ran_out_of_space_resume_each_time_without_a_restart_as_ro
     let cluster = builder.set("storage.flush_interval_ms", 100).start().await.unwrap();
     let node = cluster.node(NodeId(1));
     node.terminate(TIMEOUT).await.unwrap();
-    let (stores, saved) = (node.data_dir().join("groups"), cluster.dir().join("saved"));
+    let stores = node.data_dir().join("groups");
+    let saved = cluster.dir().join("saved");
     std::fs::rename(&stores, &saved).unwrap();
     let disk = SmallDisk::mount(&stores, 320);
     assert!(Command::new("cp").arg("-aT").args([saved, stores]).status().unwrap().success());
@@ -285,7 +289,8 @@ async fn replicas_that_ran_out_of_space_resume_each_time_without_a_restart_as_ro
     let stops = || node.log().matches("the replica has stopped").count();
     for key in ["a", "b", "c"] {
         client.put(key, "kept").await.unwrap();
-        let (before, ballast) = (stops(), disk.fill());
+        let before = stops();
+        let ballast = disk.fill();
         eventually("a replica to stop", async || {
             let put = client.with_deadline(Duration::from_secs(1)).put("k", "v").await;
             (stops() > before).then_some(()).ok_or(format!("{put:?}"))
@@ -315,7 +320,8 @@ async fn completely_full_disks_stop_replicas_without_data_loss_as_root() {
     let disks: Vec<SmallDisk> = cluster.nodes().iter().map(|node| SmallDisk::mount(node.data_dir(), 320)).collect();
     cluster.start_all(TIMEOUT).await.unwrap();
 
-    let (ledger, stop) = (Arc::new(Ledger::new()), CancellationToken::new());
+    let ledger = Arc::new(Ledger::new());
+    let stop = CancellationToken::new();
     let rows = (0..).map(|n| (Bytes::from(format!("row{n:08}")), Bytes::from(vec![b'v'; 4096])));
     let load = Load { rows, on_row: Arc::new(|_, _| {}) };
     let client =
@@ -360,7 +366,8 @@ async fn completely_full_disks_stop_replicas_without_data_loss_as_root() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_follower_directs_a_forwarded_write_to_the_leader() {
     let cluster = crate::recovery::layout([&[2], &[1, 2], &[2]]).start().await.unwrap();
-    let (full, forwarding) = (cluster.node(NodeId(1)), cluster.node(NodeId(3)));
+    let full = cluster.node(NodeId(1));
+    let forwarding = cluster.node(NodeId(3));
     cluster.lead(GroupId(2), full.id(), TIMEOUT).await.unwrap();
     let client = client_without_retries(&cluster, forwarding.id()).await.with_deadline(TIMEOUT);
     client.put("a", "1").await.unwrap();

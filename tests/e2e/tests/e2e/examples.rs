@@ -22,7 +22,8 @@ async fn every_example_succeeds() {
     for name in names {
         let output =
             Command::new(built_program(&format!("examples/{name}")).unwrap()).arg(endpoint).output().await.unwrap();
-        let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let out = String::from_utf8_lossy(&output.stdout);
+        let err = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && !out.is_empty(), "{name}: {out}{err}");
     }
     cluster.assert_replicas_equal().await.unwrap();
@@ -31,7 +32,8 @@ async fn every_example_succeeds() {
 #[tokio::test]
 #[ignore = "deep tier"]
 async fn go_and_typescript_transfer_once_and_see_every_change_through_kills_as_root() {
-    let (dir, mut command) = (tempfile::tempdir().unwrap(), std::process::Command::new(script("examples.sh")));
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new(script("examples.sh"));
     command.arg(drover_binary().unwrap());
     Process::start(command, dir.path().join("output")).succeeds(Duration::from_mins(15)).await;
 }

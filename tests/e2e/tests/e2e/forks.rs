@@ -64,7 +64,8 @@ async fn fork(cluster: Cluster, old_leaders: &[u64], kind: Image) -> Cluster {
 /// Stops node 3, and copies the directory of node 2.
 async fn take_image(cluster: &Cluster, old_leaders: &[u64]) {
     let [first, restored, absent] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
-    let (cli, image) = (Cli::of(cluster), cluster.dir().join("image"));
+    let cli = Cli::of(cluster);
+    let image = cluster.dir().join("image");
     wait_stamp(first, restored.id()).await;
     cli.text("balance set interval 500ms").await;
     lead(cluster, &[2]).await;
@@ -120,7 +121,8 @@ pub async fn wait_problems(cli: &Cli, kinds: &[&str]) {
 
 /// Follows the advice of `health` up to the release, and returns how many lost writes the dump has.
 pub async fn export(cluster: &Cluster) -> usize {
-    let (cli, copy) = (Cli::of(cluster), cluster.dir().join("copy"));
+    let cli = Cli::of(cluster);
+    let copy = cluster.dir().join("copy");
     cli.text(&format!(
         "recover export --data {} --to {}",
         cluster.node(NodeId(1)).data_dir().display(),
@@ -128,7 +130,8 @@ pub async fn export(cluster: &Cluster) -> usize {
     ))
     .await;
     let ports = Port::take_consecutive(2).unwrap();
-    let (address, log) = (ports[0].address(), std::fs::File::create(cluster.dir().join("copy.log")).unwrap());
+    let address = ports[0].address();
+    let log = std::fs::File::create(cluster.dir().join("copy.log")).unwrap();
     let mut server = tokio::process::Command::new(drover_binary().unwrap());
     server.arg("server").arg("--data").arg(&copy).args(["--listen", &address]);
     let mut server = server.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).kill_on_drop(true).spawn().unwrap();
@@ -166,7 +169,8 @@ async fn the_writes_of_a_lost_history_stay_until_they_are_exported_and_released(
     lead(&cluster, &[2, 3]).await;
     return_of_node_1(&cluster, Image::Old).await;
 
-    let (cli, restored) = (Cli::of(&cluster), cluster.node(NodeId(2)));
+    let cli = Cli::of(&cluster);
+    let restored = cluster.node(NodeId(2));
     assert!(!restored.log().contains("gave up its replicas"));
     cli.text("balance set mode repair").await;
     restored.wait_log("gave up its replicas", 2 * TIMEOUT).await.unwrap();
@@ -241,7 +245,8 @@ async fn a_snapshot_does_not_replace_a_lost_history() {
     assert_eq!(export(&cluster).await, LOST);
 
     // The landmarks arrive with the snapshots, so the new replicas agree with their leader after a restart.
-    let (cli, first) = (Cli::of(&cluster), cluster.node(NodeId(1)));
+    let cli = Cli::of(&cluster);
+    let first = cluster.node(NodeId(1));
     cli.text("balance set mode repair").await;
     wait_problems(&cli, &["forked"]).await;
     first.restart().unwrap();
@@ -253,7 +258,8 @@ async fn a_snapshot_does_not_replace_a_lost_history() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_lost_history_outlasts_a_snapshot_and_a_rollback_in_a_frozen_cluster() {
-    let (cluster, released) = (purging().prepare().unwrap(), Some(released_binary()));
+    let cluster = purging().prepare().unwrap();
+    let released = Some(released_binary());
     cluster.nodes().iter().for_each(|node| node.set_binary(released.clone()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
@@ -266,7 +272,8 @@ async fn a_lost_history_outlasts_a_snapshot_and_a_rollback_in_a_frozen_cluster()
     purge(&cluster).await;
     return_of_node_1(&cluster, Image::Old).await;
 
-    let (cli, first) = (Cli::of(&cluster), cluster.node(NodeId(1)));
+    let cli = Cli::of(&cluster);
+    let first = cluster.node(NodeId(1));
     first.set_binary(released);
     first.restart().unwrap();
     cli.text("balance set mode repair").await;

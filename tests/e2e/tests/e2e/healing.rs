@@ -53,7 +53,8 @@ pub fn table(node: &Node, group: GroupId) -> PathBuf {
 
 pub fn flip(path: &Path, percent: u64) {
     let file = std::fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
-    let (at, mut byte) = (file.metadata().unwrap().len() * percent / 100, [0]);
+    let at = file.metadata().unwrap().len() * percent / 100;
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at).unwrap();
     file.write_all_at(&[byte[0] ^ 1], at).unwrap();
 }
@@ -63,8 +64,10 @@ async fn restart_with_a_bad_row(node: &Node) {
     {
         let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
         let (_, fsm) = FsmStateMachine::open(env, &node.data_dir().join("groups/2"), DATA).unwrap();
-        let (store, shard) = (fsm.store(), fsm.state().owned[0].shard);
-        let (all, budget) = (Interval::all(), ExportBudget { bytes: 1 << 20, scanned_bytes: 1 << 20 });
+        let store = fsm.store();
+        let shard = fsm.state().owned[0].shard;
+        let all = Interval::all();
+        let budget = ExportBudget { bytes: 1 << 20, scanned_bytes: 1 << 20 };
         let rows = store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows;
         let mut batch = store.batch();
         batch.import(shard, &RawRow { value: Some("garbage".into()), ..rows[0].clone() }, false).unwrap();
@@ -156,7 +159,8 @@ async fn a_starting_node_reports_no_lost_majority() {
     for _ in 0..2 {
         cluster.add_node(None).await.unwrap();
     }
-    let (client, node) = (cluster.client().await.unwrap(), cluster.node(NodeId(1)));
+    let client = cluster.client().await.unwrap();
+    let node = cluster.node(NodeId(1));
     client.set_balance_policy("interval", "300ms", "test").await.unwrap();
     converged(&client, "three replicas", |groups| groups.iter().all(|group| group.replicas.len() == 3)).await;
     for _ in 0..3 {
@@ -166,7 +170,8 @@ async fn a_starting_node_reports_no_lost_majority() {
             let reply = http_get(&node.admin_address(), "/v1/status").await.map_err(|error| error.to_string())?;
             if reply.body.contains("verdict") { Ok(reply.body) } else { Err(reply.body) }
         });
-        let (cli, line) = (Cli::of(&cluster), format!("health --endpoints {}", node.grpc_address()));
+        let cli = Cli::of(&cluster);
+        let line = format!("health --endpoints {}", node.grpc_address());
         let (status, health) = tokio::join!(first_status, cli.run(&line));
         assert!(!status.as_ref().unwrap().contains("no_majority"), "{status:?}");
         assert!(!health.out.is_empty() && !health.out.contains("drover recover"), "{}{}", health.out, health.err);
@@ -179,7 +184,8 @@ async fn a_starting_node_reports_no_lost_majority() {
 #[ignore = "deep tier"]
 async fn a_diverged_replica_stays_out_and_its_files_outlast_the_rebuild() {
     let (cluster, client, cli) = start(Cluster::builder().set("raft.snapshot_bytes_per_second", 128 << 10)).await;
-    let (node, untrusted) = (cluster.node(NodeId(3)), cluster.node(NodeId(3)).data_dir().join("groups/untrusted"));
+    let node = cluster.node(NodeId(3));
+    let untrusted = cluster.node(NodeId(3)).data_dir().join("groups/untrusted");
     std::fs::create_dir(&untrusted).unwrap();
     std::fs::write(untrusted.join("2-3.diverged"), "outvoted").unwrap();
     node.restart().unwrap();
@@ -289,7 +295,8 @@ async fn damage_that_returns_ends_in_a_message_about_the_disk() {
 async fn the_only_copy_survives_a_failed_sync_of_its_manifest() {
     let builder = Cluster::builder().nodes(1).data_groups(1).with_preload().set("storage.flush_interval_ms", 200);
     let cluster = builder.start().await.unwrap();
-    let (node, client) = (cluster.node(NodeId(1)), cluster.client().await.unwrap());
+    let node = cluster.node(NodeId(1));
+    let client = cluster.client().await.unwrap();
     client.put("kept", "v").await.unwrap();
     node.faults().fail(Call::Sync, 1, "groups/2/store-1/MANIFEST").unwrap();
     // The replica must stay idle after the failed flush, because a write would stop it before it counts as damaged.

@@ -83,7 +83,8 @@ async fn a_node_without_replicas_names_and_transfers_leaders() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_actor_cannot_forge_a_row_of_the_audit_log() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
-    let (cli, actor) = (Cli::of(&cluster), "zoë\n\x1b[2J\u{202e}");
+    let cli = Cli::of(&cluster);
+    let actor = "zoë\n\x1b[2J\u{202e}";
     cluster.client().await.unwrap().with_deadline(TIMEOUT).drain_node(NodeId(1), true, actor).await.unwrap();
     assert!(cli.text("audit").await.contains(r"zoë\x0a\x1b[2J\xe2\x80\xae"));
     assert!(cli.objects("audit").await.iter().any(|event| event["actor"] == actor));

@@ -48,7 +48,8 @@ pub async fn collect(cluster: &Cluster, client: &Client, key: &'static str, at: 
 }
 
 async fn read(client: &Client, query: ChangesQuery) -> Result<Vec<Change>, Error> {
-    let (mut pages, mut all) = (client.changes(query), Vec::new());
+    let mut pages = client.changes(query);
+    let mut all = Vec::new();
     while let Some(page) = pages.next_page().await? {
         all.extend(page.changes);
     }

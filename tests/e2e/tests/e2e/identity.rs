@@ -38,7 +38,8 @@ async fn restore_while_the_leader_is_down(volume: &str) {
     let [leader, lagging, restored] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
     let client = cluster.client_of(leader.id()).await.unwrap().with_deadline(TIMEOUT);
     client.put("k", "old").await.unwrap();
-    let (volume, image) = (restored.data_dir().join(volume), cluster.dir().join("image"));
+    let volume = restored.data_dir().join(volume);
+    let image = cluster.dir().join("image");
     restored.kill().unwrap();
     copy(&volume, &image);
     restored.start_and_wait().await.unwrap();
@@ -110,8 +111,11 @@ async fn a_whole_cluster_returns_to_the_images_of_one_moment() {
 async fn a_copy_starts_only_once_its_original_has_stopped() {
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
     cluster.add_node(None).await.unwrap();
-    let (id, spare) = (cluster.add_node(None).await.unwrap(), cluster.prepare_node().unwrap());
-    let (peer, original, twin) = (cluster.node(NodeId(1)), cluster.node(id), cluster.node(spare));
+    let id = cluster.add_node(None).await.unwrap();
+    let spare = cluster.prepare_node().unwrap();
+    let peer = cluster.node(NodeId(1));
+    let original = cluster.node(id);
+    let twin = cluster.node(spare);
     let client = cluster.client_of(peer.id()).await.unwrap().with_deadline(TIMEOUT);
     let registered = async || client.nodes().await.unwrap().remove(2).grpc_address;
     let assert_refused = async |second: &Node, first: &Node| {

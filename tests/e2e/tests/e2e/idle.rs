@@ -21,7 +21,8 @@ fn builder(groups: u64) -> ClusterBuilder {
 
 /// The sum of a replica metric over the data groups of the running nodes.
 async fn total(cluster: &Cluster, name: &str) -> u64 {
-    let (prefix, mut sum) = (format!("drover_replica_{name}{{"), 0);
+    let prefix = format!("drover_replica_{name}{{");
+    let mut sum = 0;
     for node in cluster.nodes() {
         let Ok(response) = http_get(&node.admin_address(), "/metrics").await else { continue };
         let lines = response.body.lines().filter(|line| line.starts_with(&prefix) && !line.contains("\"1\""));
@@ -85,7 +86,8 @@ async fn a_hundred_idle_groups_log_nothing_and_serve_after_a_kill() {
 async fn a_sleeping_leader_outlasts_a_followers_faults_and_yields_to_a_transfer_or_after_a_pause() {
     let cluster = builder(1).with_proxies().start().await.unwrap();
     all_asleep(&cluster).await;
-    let ((leader, other), terms) = (roles(&cluster).await, total(&cluster, "term").await);
+    let (leader, other) = roles(&cluster).await;
+    let terms = total(&cluster, "term").await;
     cluster.cut_link(leader, other);
     tokio::time::sleep(Duration::from_secs(4)).await;
     cluster.heal();

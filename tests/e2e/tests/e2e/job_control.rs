@@ -145,7 +145,8 @@ async fn a_move_cannot_be_abandoned_after_the_cutover() {
     assert_eq!(before.phase(), Phase::Cutover);
     assert_ne!(before.handed_over_version, 0, "the catalog names the target");
 
-    let (abandon, retry) = (this.change(job), this.change(job));
+    let abandon = this.change(job);
+    let retry = this.change(job);
     let responses = [
         (this.distribution.abandon_split_job(abandon).await, "the range was handed over, so the job cannot roll back"),
         (this.distribution.retry_split_job(retry).await, "only a failed job can be retried"),
@@ -229,7 +230,8 @@ async fn any_node_shows_and_watches_a_job() {
         assert_eq!(first.job_id, job.job_id);
         assert!(first.paused);
         // The stream reports changes made through another node.
-        let (resume, pause) = (this.change(job.job_id), this.change(job.job_id));
+        let resume = this.change(job.job_id);
+        let pause = this.change(job.job_id);
         this.distribution.resume_split_job(resume).await.unwrap();
         while events.message().await.unwrap().unwrap().job.unwrap().paused {}
         this.distribution.pause_split_job(pause).await.unwrap();

@@ -22,7 +22,8 @@ async fn invalid_moves_are_refused_and_change_nothing() {
     let mut this = Fixture::new().await;
     let good = this.good().await;
     type Request = v1::StartSplitMigrationRequest;
-    let (version, route) = (good.expected_version, good.route_id);
+    let version = good.expected_version;
+    let route = good.route_id;
     let table: [(&str, Reason, &str, Request); 19] = [
         ("an unknown route", Reason::UnknownRoute, "999", Request { route_id: 999, ..good.clone() }),
         ("an unknown route and a range", Reason::UnknownRoute, "999", {
@@ -79,7 +80,8 @@ async fn invalid_moves_are_refused_and_change_nothing() {
     }
 
     // The request uses a stale route map.
-    let (observed, route) = (drover_client::CatalogVersion(version), drover_client::RouteId(route));
+    let observed = drover_client::CatalogVersion(version);
+    let route = drover_client::RouteId(route);
     let halves = this.client.split_route(observed, route, "k", "test").await.unwrap();
     this.wait_version(halves.version).await;
     let message = this.refused(good.clone(), Reason::VersionMismatch, "an old version").await;
@@ -318,7 +320,8 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
     let pending = plan.rooms[0].pending_bytes;
     assert!((40 << 20..80 << 20).contains(&pending), "{pending} bytes of 64 MiB");
     // The job fails on a full disk. Then some space is freed, but too little.
-    let (resume, retry) = (this.change(job.job_id), this.change(job.job_id));
+    let resume = this.change(job.job_id);
+    let retry = this.change(job.job_id);
     let ballast = disk.leave_free((RESERVE >> 20) - 8);
     // A full node frees its Raft log, which may be larger than the shortfall.
     let keep_full = async {
@@ -339,7 +342,8 @@ async fn starting_or_retrying_a_move_is_refused_without_space_on_the_target_as_r
         watched = fail => watched,
         never = keep_full => never,
     };
-    let (out, err) = (String::from_utf8(watched.stdout).unwrap(), String::from_utf8(watched.stderr).unwrap());
+    let out = String::from_utf8(watched.stdout).unwrap();
+    let err = String::from_utf8(watched.stderr).unwrap();
     assert_eq!(watched.status.code(), Some(6), "{out}{err}");
     assert!(out.lines().last().unwrap().contains(": failed: "), "{out}");
     assert!(err.contains(&format!("drover job retry {}", job.job_id)), "{err}");

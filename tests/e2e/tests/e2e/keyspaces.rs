@@ -19,7 +19,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_live_prefix_becomes_an_isolated_keyspace() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
-    let (old, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let old = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     cluster_version(&old, OWN_VERSION).await;
     for key in ["app/", "app/count", "app/gone", "app/kept", "app/name", "other"] {
         old.put(key, "1").await.unwrap();
@@ -58,9 +59,11 @@ async fn refuse_bad_input(client: &Client, cli: &Cli) {
 
 /// Holds the copy before its first write, so that every key is only in the prefix when it is updated.
 async fn adopt(cluster: &Cluster, old: &Client, cli: &Cli) {
-    let (node, hold) = (&cluster.nodes()[0], CrashPoint::At(Place::KeyspaceExported));
+    let node = &cluster.nodes()[0];
+    let hold = CrashPoint::At(Place::KeyspaceExported);
     let app = old.keyspace("app").await.unwrap();
-    let (kept, window) = (app.get("kept").await.unwrap(), app.get("window").await.unwrap().unwrap());
+    let kept = app.get("kept").await.unwrap();
+    let window = app.get("window").await.unwrap().unwrap();
     node.arm(None, Some(hold)).unwrap();
     run(cli, "keyspace adopt app --max-pause 60s --max-rate 9MiB/s").await;
     node.wait_held(hold, 1, TIMEOUT).await.unwrap();
@@ -106,7 +109,8 @@ async fn isolate_and_drop(cluster: &Cluster, old: &Client, cli: &Cli) {
     std::fs::write(&script, "begin\nput count 5\ncommit\nincrement count -7\nversion\n").unwrap();
     let shell = cli.command("shell --keyspace new").stdin(std::fs::File::open(script).unwrap()).output().await.unwrap();
     assert!(shell.status.success(), "{shell:?}");
-    let (app, new) = (old.keyspace("app").await.unwrap(), old.keyspace("new").await.unwrap());
+    let app = old.keyspace("app").await.unwrap();
+    let new = old.keyspace("new").await.unwrap();
     assert_eq!(run(cli, "scan --keyspace new").await, "count\t-2\n");
 
     cli.refused("keyspace drop app --yes", "FAILED_PRECONDITION").await;

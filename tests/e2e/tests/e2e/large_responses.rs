@@ -34,8 +34,8 @@ async fn an_oversized_batch_get_is_refused_without_affecting_other_requests() {
     cluster.client().await.unwrap().put("large", largest_value()).await.unwrap();
     let leader = cluster.leader(GroupId(2), TIMEOUT).await.unwrap();
     let other = cluster.node_ids().into_iter().find(|node| *node != leader).unwrap();
-    let (client, writer) =
-        (client_without_retries(&cluster, other).await, client_without_retries(&cluster, other).await);
+    let client = client_without_retries(&cluster, other).await;
+    let writer = client_without_retries(&cluster, other).await;
     let stop = CancellationToken::new();
     let reading = async {
         let fits = client.batch_get(vec!["large".into(); 2], None).await.unwrap();
@@ -77,7 +77,8 @@ async fn large_responses_on_one_session_are_split_across_messages() {
 /// Returns the keys of each page, and the size of the largest page in bytes.
 async fn pages(client: &Client, query: ScanQuery) -> (Vec<String>, usize) {
     let mut scan = client.scan(query);
-    let (mut pages, mut largest) = (Vec::new(), 0);
+    let mut pages = Vec::new();
+    let mut largest = 0;
     while let Some(page) = scan.next_page().await.unwrap() {
         let size = |entry: &drover_types::Entry| entry.key.len() + entry.version.value.len();
         largest = largest.max(page.entries.iter().map(size).sum());

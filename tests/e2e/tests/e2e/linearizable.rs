@@ -30,7 +30,8 @@ async fn clients(cluster: &Cluster) -> Vec<Client> {
 }
 
 async fn record(cluster: &Cluster, workload: Registers, groups: &[GroupId], faults: &[Fault]) -> Vec<Event> {
-    let (clients, seed) = (clients(cluster).await, workload.seed);
+    let clients = clients(cluster).await;
+    let seed = workload.seed;
     let nemesis =
         async |recorder: &Recorder| inject_faults(cluster, groups, faults, seed, 200, || recorder.acknowledged()).await;
     record_while(cluster, workload, clients, nemesis).await

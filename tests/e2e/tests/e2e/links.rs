@@ -21,7 +21,8 @@ async fn start() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_to_which_no_node_can_connect_yields() {
     let cluster = start().await;
-    let (cli, began) = (Cli::of(&cluster), Instant::now());
+    let cli = Cli::of(&cluster);
+    let began = Instant::now();
     cluster.firewall(LEADER);
     for group in cluster.groups() {
         cluster.leader_after(LEADER, group, TIMEOUT).await.unwrap();

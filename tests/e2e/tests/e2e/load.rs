@@ -12,7 +12,8 @@ use crate::cli::Cli;
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_keep_the_last_row_and_a_refusal_names_its_line_and_the_rows_written() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
-    let (cli, path) = (Cli::of(&cluster), cluster.dir().join("rows.csv"));
+    let cli = Cli::of(&cluster);
+    let path = cluster.dir().join("rows.csv");
     let load = format!("load {} --timeout 60s", path.display());
 
     // More rows than one round holds, with keys in both groups.
@@ -38,7 +39,8 @@ async fn batches_keep_the_last_row_and_a_refusal_names_its_line_and_the_rows_wri
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dump_and_a_load_keep_expiry_times_or_refuse() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
-    let (cli, dir) = (Cli::of(&cluster), cluster.dir().display());
+    let cli = Cli::of(&cluster);
+    let dir = cluster.dir().display();
     for put in ["put lock a --ttl 1h", "put plain b", "put session c --ttl 2h"] {
         cli.text(put).await;
     }

@@ -40,7 +40,8 @@ async fn merge(cluster: &Cluster, right: u64) -> Value {
 /// Asserts that a merge and its dry run are refused for `cause`, and that no job starts.
 async fn refused(cli: &Cli, arguments: &str, reason: &str, cause: &str) {
     let jobs = async || cli.text("job list").await.lines().count();
-    let (line, before) = (format!("route merge {arguments}"), jobs().await);
+    let line = format!("route merge {arguments}");
+    let before = jobs().await;
     cli.refused(&line, reason).await;
     let planned = cli.run(&format!("{line} --dry-run")).await;
     assert!(planned.code == 1 && planned.out.contains(cause), "{line}: {}{}", planned.out, planned.err);
@@ -50,7 +51,8 @@ async fn refused(cli: &Cli, arguments: &str, reason: &str, cause: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_merge_move_and_split_again_under_transactions() {
     let (cluster, client, cli) = connect(Cluster::builder().start().await.unwrap(), OWN_VERSION).await;
-    let (bank, report) = (Bank { accounts: 26, initial_balance: 100 }, Arc::<BankReport>::default());
+    let bank = Bank { accounts: 26, initial_balance: 100 };
+    let report = Arc::<BankReport>::default();
     bank.fill(&client).await.unwrap();
     let stop = CancellationToken::new();
     let moves = async |right: u64| {

@@ -42,7 +42,8 @@ fn steps() -> Vec<CrashPoint> {
 
 impl Fixture {
     async fn lose_node(&self, point: CrashPoint, role: Role, loss: Loss) {
-        let (began, scenario) = (Instant::now(), Scenario::reaching(point));
+        let began = Instant::now();
+        let scenario = Scenario::reaching(point);
         let (victim, group, job) = self.run_until_loss(point, role, loss).await;
         let lost = Instant::now();
         if loss != Loss::LinkCut {
@@ -87,7 +88,8 @@ impl Fixture {
     /// Repeats the move until the driver reaches `point`, which not every move does, and then injects the fault.
     /// Returns the node, the group that it led, and the job.
     async fn run_until_loss(&self, point: CrashPoint, role: Role, loss: Loss) -> (NodeId, GroupId, JobId) {
-        let (scenario, until) = (Scenario::reaching(point), Instant::now() + TIMEOUT);
+        let scenario = Scenario::reaching(point);
+        let until = Instant::now() + TIMEOUT;
         loop {
             let (source, target) = self.shuttle.direction().await.unwrap();
             let [driver, leads_source, leads_target] = self.spread_leaders().await;

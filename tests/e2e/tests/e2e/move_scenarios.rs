@@ -206,7 +206,8 @@ impl Fixture {
             epoch: Some(JobEpoch(status.epoch)),
             event: JobEvent::Scanned(checksum),
         };
-        let (request_id, actor) = (RequestId(rand::random()), "test".to_owned());
+        let request_id = RequestId(rand::random());
+        let actor = "test".to_owned();
         let command = CatalogCommand::new(request_id, actor, kind);
         let op = GroupOp::Catalog { command: encode_catalog_command(&command).unwrap() };
         let leader = self.cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();

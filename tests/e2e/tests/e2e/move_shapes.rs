@@ -91,7 +91,8 @@ impl Fixture {
 
 /// Runs `work` under write load, then checks that every acknowledged write is present.
 async fn under_writes<T>(fixture: &Fixture, work: impl AsyncFnOnce() -> T) -> T {
-    let (ledger, stop) = (Arc::new(Ledger::new()), CancellationToken::new());
+    let ledger = Arc::new(Ledger::new());
+    let stop = CancellationToken::new();
     let load = Load { rows: lettered_rows("/written/"), on_row: Arc::new(|_, _| {}) };
     let working = async {
         let done = work().await;
@@ -112,7 +113,8 @@ async fn under_writes<T>(fixture: &Fixture, work: impl AsyncFnOnce() -> T) -> T 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_ranges_swap_groups_concurrently() {
     let fixture = Fixture::new().await;
-    let (low, high) = (fixture.shuttle(interval("c", "f")), fixture.shuttle(interval("p", "s")));
+    let low = fixture.shuttle(interval("c", "f"));
+    let high = fixture.shuttle(interval("p", "s"));
     for n in 0..30 {
         let letter = if n % 2 == 0 { "d" } else { "q" };
         fixture.client.put(format!("{letter}/much/{n}"), vec![b'm'; 100 << 10]).await.unwrap();
@@ -120,7 +122,8 @@ async fn two_ranges_swap_groups_concurrently() {
     under_writes(&fixture, async || {
         for _ in 0..4 {
             let direction = (low.direction().await.unwrap(), high.direction().await.unwrap());
-            let (first, second) = (low.begin(VERY_SLOW).await.unwrap(), high.begin(VERY_SLOW).await.unwrap());
+            let first = low.begin(VERY_SLOW).await.unwrap();
+            let second = high.begin(VERY_SLOW).await.unwrap();
             assert_ne!(first, second);
             eventually("both jobs to be copying", async || {
                 let phases = (low.phase(first).await?, high.phase(second).await?);
@@ -247,7 +250,9 @@ async fn a_hot_key_moves_with_all_its_versions() {
     let read = fixture.client.get("hot").await.unwrap().unwrap();
     assert_eq!((read.commit_ts, &read.value[..]), (*last, newest.to_string().as_bytes()));
     let check = |(at, n): (&Timestamp, &usize)| {
-        let (client, at, n) = (fixture.client.clone(), *at, *n);
+        let client = fixture.client.clone();
+        let at = *at;
+        let n = *n;
         async move {
             let read = client.get_at("hot", at).await.unwrap().unwrap();
             assert_eq!((read.commit_ts, &read.value[..]), (at, n.to_string().as_bytes()));
@@ -261,7 +266,8 @@ async fn a_hot_key_moves_with_all_its_versions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_and_expired_keys_stay_gone_and_keep_their_history() {
     let fixture = Fixture::new().await;
-    let (client, ttl) = (&fixture.client, Duration::from_millis(1_500));
+    let client = &fixture.client;
+    let ttl = Duration::from_millis(1_500);
     let mut expected = fixture.put_all((0..60).map(|n| (format!("d/much/{n}"), vec![b'm'; 100 << 10].into()))).await;
     let mut deleted = Vec::new();
     for n in 0..20 {
@@ -313,7 +319,8 @@ async fn a_range_with_many_orphaned_locks_moves_once_they_are_resolved() {
     // slow machine.
     let builder = Cluster::builder().set("txn.lock_ttl_ms", 40_000).set("limits.max_requests", 20_000);
     let fixture = Fixture::of(builder).await;
-    let (cluster, [here, there, lost]) = (&fixture.cluster, [NodeId(1), NodeId(2), NodeId(3)]);
+    let cluster = &fixture.cluster;
+    let [here, there, lost] = [NodeId(1), NodeId(2), NodeId(3)];
     for (group, node) in [(GroupId::DEFAULT, here), (GroupId(2), here), (GroupId(3), there)] {
         cluster.lead(group, node, TIMEOUT).await.unwrap();
     }
@@ -387,7 +394,8 @@ async fn a_node_with_stale_routes_serves_no_stale_data() {
         let endpoint = cluster.node(NodeId(node)).grpc_address();
         Client::builder().endpoints([endpoint]).only_these_endpoints().deadline(deadline).connect().await.unwrap()
     };
-    let (current, left) = (only(1, TIMEOUT).await, only(3, Duration::from_secs(2)).await);
+    let current = only(1, TIMEOUT).await;
+    let left = only(3, Duration::from_secs(2)).await;
     let version = async |client: &Client| client.routes().await.unwrap().version;
     let fixture = Fixture { client: current, cluster };
     let mut expected =
@@ -441,7 +449,8 @@ async fn a_fence_waits_for_a_running_flush() {
     let job = shuttle.begin(Pace::RELAXED).await.unwrap();
     eventually("the job to wait for the flush", async || {
         let status = fixture.client.job(job).await.map_err(|error| error.to_string())?;
-        let (known, progress) = (status.job.unwrap(), status.progress.unwrap_or_default());
+        let known = status.job.unwrap();
+        let progress = status.progress.unwrap_or_default();
         assert_eq!(known.fences, 0, "the job fenced writes during the flush");
         if progress.waits_for.contains("flushing, compacting") { Ok(()) } else { Err(progress.waits_for) }
     })

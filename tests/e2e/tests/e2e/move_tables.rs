@@ -25,7 +25,8 @@ struct Fixture {
 impl Fixture {
     async fn start(builder: ClusterBuilder) -> Self {
         let cluster = builder.data_groups(2).set("migration.chunk_bytes", 16 << 10).start().await.unwrap();
-        let (client, mut random) = (cluster.client().await.unwrap(), StdRng::seed_from_u64(1));
+        let client = cluster.client().await.unwrap();
+        let mut random = StdRng::seed_from_u64(1);
         let mut rows = BTreeMap::new();
         for n in 0..60 {
             let key = Bytes::from(format!("d/{}", n % 40));
@@ -142,7 +143,8 @@ async fn a_replica_that_waits_for_a_snapshot_still_counts_towards_the_majority()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_refuses_a_directory_without_hard_links_before_it_founds_a_cluster() {
     let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
-    let (node, mut strace) = (&cluster.nodes()[0], tokio::process::Command::new("strace"));
+    let node = &cluster.nodes()[0];
+    let mut strace = tokio::process::Command::new("strace");
     strace.args(["-f", "-o", "/dev/null", "-e", "inject=linkat:error=EPERM", "timeout", "60"]);
     strace
         .arg(drover_binary().unwrap())

@@ -64,7 +64,8 @@ async fn under_writes(work: impl AsyncFnOnce(&Cluster, &Shuttle)) -> usize {
     let shuttle = Shuttle { client: cluster.client().await.unwrap(), interval, groups: [GroupId(2), GroupId(3)] };
     all_live(&shuttle.client, 3).await;
 
-    let (ledger, stop) = (Arc::new(Ledger::new()), CancellationToken::new());
+    let ledger = Arc::new(Ledger::new());
+    let stop = CancellationToken::new();
     let rows = (0u64..).map(|n| (format!("{:08}", n * 7_919 % 100_000_000).into(), Bytes::from(vec![b'v'; 100])));
     let load = Load { rows, on_row: Arc::new(|_, _| {}) };
     let clients = vec![cluster.client().await.unwrap(); 16];

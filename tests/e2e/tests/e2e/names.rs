@@ -31,7 +31,8 @@ impl Drop for Server {
 }
 
 async fn every_dial_finds_the_usable_address(is_tls: bool) {
-    let (dir, ports) = (tempfile::tempdir().unwrap(), Port::take_consecutive(2).unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let ports = Port::take_consecutive(2).unwrap();
     let port = ports[0].number();
     let _silent = TcpListener::bind((SILENT, port)).unwrap();
     let hosts = NAMES.iter().flat_map(|(name, all)| all.iter().map(move |address| format!("{address} {name}\n")));

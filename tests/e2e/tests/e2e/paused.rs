@@ -59,7 +59,8 @@ fn http(line: &str, body: &str) -> String {
 }
 
 async fn status(cluster: &Cluster, address: &str, request: &str) -> u16 {
-    let (mut stream, mut start) = (open(cluster, address, Protocol::Http).await, [0; 12]);
+    let mut stream = open(cluster, address, Protocol::Http).await;
+    let mut start = [0; 12];
     stream.write_all(request.as_bytes()).await.unwrap();
     stream.read_exact(&mut start).await.unwrap();
     str::from_utf8(&start[9..]).unwrap().parse().unwrap()
@@ -70,9 +71,11 @@ async fn wait_reply(client: &mut drover_resp::Client, command: &str, part: &str)
 }
 
 async fn check_redis(cluster: &Cluster) {
-    let (node, dialer) = (cluster.node(NodeId(1)), cluster.dialer());
+    let node = cluster.node(NodeId(1));
+    let dialer = cluster.dialer();
     let address = &node.redis_address();
-    let (mut patient, mut blocked) = (dial(&dialer, address).await, dial(&dialer, address).await);
+    let mut patient = dial(&dialer, address).await;
+    let mut blocked = dial(&dialer, address).await;
     assert_eq!(pipeline(&mut patient, "RPUSH jobs a b; SET state done").await, "2; OK");
     blocked.send(["BLPOP", "later", "0"]).await.unwrap();
     wait_reply(&mut patient, "INFO clients", "blocked_clients:1").await;
@@ -104,7 +107,8 @@ async fn check_redis(cluster: &Cluster) {
 
 async fn check_http1(cluster: &Cluster) {
     let node = cluster.node(NodeId(1));
-    let (s3, admin) = (&node.s3_address(), &node.admin_address());
+    let s3 = &node.s3_address();
+    let admin = &node.admin_address();
     let client = aws::Client::new(cluster.dialer(), &node.aws_address()).with_timeout(TIMEOUT);
     let queue = &sqs(&client, "CreateQueue", json!({"QueueName": "jobs"})).await["QueueUrl"];
     assert_eq!(status(cluster, s3, &http("PUT /bucket", "")).await, 200);
@@ -138,8 +142,10 @@ async fn check_http1(cluster: &Cluster) {
 
 /// These clients give up on their calls, and keep their connections.
 async fn check_http2(cluster: &Cluster) {
-    let (node, dialer) = (cluster.node(NodeId(1)), cluster.dialer());
-    let (etcd, session) = (etcd::dial(&dialer, &node.etcd_address()), cluster.client().await.unwrap());
+    let node = cluster.node(NodeId(1));
+    let dialer = cluster.dialer();
+    let etcd = etcd::dial(&dialer, &node.etcd_address());
+    let session = cluster.client().await.unwrap();
     let endpoint = Endpoint::from_shared(format!("http://{}", node.grpc_address())).unwrap();
     let mut unary = KvClient::new(dialer.connect(endpoint).await.unwrap());
     let unused = cluster.client().await.unwrap();
@@ -188,7 +194,8 @@ async fn a_resumed_leader_runs_no_write_that_a_peer_gave_up_on() {
     let builder = Cluster::builder().data_groups(1).set("raft.election_min_ms", 3000).set("raft.election_max_ms", 4000);
     let cluster = builder.start().await.unwrap();
     cluster.lead_all(NodeId(1)).await.unwrap();
-    let (leader, origin) = (cluster.node(NodeId(1)), &cluster.node(NodeId(2)).admin_address());
+    let leader = cluster.node(NodeId(1));
+    let origin = &cluster.node(NodeId(2)).admin_address();
     let [late, patient] = ["late", "patient"].map(|key| http(&format!("PUT /v1/kv?key={key}"), "value"));
     assert_eq!(status(&cluster, origin, &patient).await, 200);
 
@@ -202,7 +209,8 @@ async fn a_resumed_leader_runs_no_write_that_a_peer_gave_up_on() {
 #[ignore = "deep tier"]
 async fn jobs_survive_the_pops_that_timed_out_on_a_paused_or_isolated_node() {
     let redis = Redis::start(Cluster::builder().data_groups(1).with_proxies()).await;
-    let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(1)));
+    let cluster = &redis.cluster;
+    let node = redis.cluster.node(NodeId(1));
     for cause in ["paused", "cut_off"] {
         if cause == "paused" {
             pause(node).await
@@ -228,7 +236,8 @@ async fn jobs_survive_the_pops_that_timed_out_on_a_paused_or_isolated_node() {
 
 /// Repeats a pipeline until `is_done`, and checks every reply. `#` stands for the number of the round.
 async fn repeat_until(redis: &Redis, is_done: &AtomicBool, commands: &str, replies: &str) {
-    let (mut client, mut round) = (redis.client(3).await, 0_u64);
+    let mut client = redis.client(3).await;
+    let mut round = 0_u64;
     while !is_done.load(Ordering::SeqCst) {
         round += 1;
         let [commands, replies] = [commands, replies].map(|template| template.replace('#', &round.to_string()));
@@ -240,9 +249,11 @@ async fn repeat_until(redis: &Redis, is_done: &AtomicBool, commands: &str, repli
 #[ignore = "deep tier"]
 async fn commands_in_flight_outlast_a_pause_and_take_effect_once() {
     let redis = Redis::start(Cluster::builder().data_groups(1).with_proxies()).await;
-    let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(3)));
+    let cluster = &redis.cluster;
+    let node = redis.cluster.node(NodeId(3));
     cluster.lead_all(NodeId(1)).await.unwrap();
-    let (mut subscriber, mut leaving) = (redis.client(3).await, redis.client(3).await);
+    let mut subscriber = redis.client(3).await;
+    let mut leaving = redis.client(3).await;
     assert_eq!(text(&mut subscriber, "SUBSCRIBE news").await, "[subscribe, news, 1]");
     let is_done = AtomicBool::new(false);
     let clients = [

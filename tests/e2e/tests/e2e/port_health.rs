@@ -47,7 +47,8 @@ async fn charted(node: &Node, rate: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_is_unready_while_it_is_off_or_its_keyspace_is_detached_or_foreign() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).redis().aws().s3().start().await.unwrap();
-    let (cli, node) = (Cli::of(&cluster), &cluster.nodes()[0]);
+    let cli = Cli::of(&cluster);
+    let node = &cluster.nodes()[0];
     for (port, status) in [("redis", 200), ("aws", 200), ("s3", 200), ("etcd", 503), ("reddis", 404), ("%ff", 404)] {
         responds(node, &format!("/readyz/{port}"), status, "").await;
     }
@@ -83,7 +84,9 @@ async fn a_port_is_unready_while_it_is_off_or_its_keyspace_is_detached_or_foreig
 #[tokio::test(flavor = "multi_thread")]
 async fn the_verdict_and_the_chart_tell_server_errors_from_the_mistakes_of_clients() {
     let redis = Redis::single().await;
-    let (cli, node, mut client) = (Cli::of(&redis.cluster), &redis.cluster.nodes()[0], redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let node = &redis.cluster.nodes()[0];
+    let mut client = redis.client(1).await;
     for command in ["SELECT 1", "SET a text"] {
         assert_eq!(text(&mut client, command).await, "OK");
     }

@@ -51,10 +51,14 @@ async fn assert_refused(client: &Client, key: &'static str) {
 async fn each_port_refuses_producers_until_the_backlog_is_gone() {
     let cluster = with_all_ports(Cluster::builder().nodes(1).data_groups(1)).start().await.unwrap();
     wait_all_serving(&cluster).await;
-    let (client, node, dialer) = (connect(&cluster).await, cluster.node(NodeId(1)), cluster.dialer());
+    let client = connect(&cluster).await;
+    let node = cluster.node(NodeId(1));
+    let dialer = cluster.dialer();
     let aws = aws::Client::new(dialer.clone(), &node.aws_address()).with_timeout(3 * TIMEOUT);
-    let (etcd, mut redis) = (etcd::dial(&dialer, &node.etcd_address()), dial(&dialer, &node.redis_address()).await);
-    let (value, names) = ("v".repeat(4096), ["redis", "etcd", "dynamodb", "sqs"]);
+    let etcd = etcd::dial(&dialer, &node.etcd_address());
+    let mut redis = dial(&dialer, &node.redis_address()).await;
+    let value = "v".repeat(4096);
+    let names = ["redis", "etcd", "dynamodb", "sqs"];
     let message = json!({"QueueUrl": "q", "MessageBody": value});
     let item = |n: u8| json!({"TableName": "items", "Item": {"k": {"N": n.to_string()}, "v": {"S": value}}});
     sqs(&aws, "CreateQueue", json!({"QueueName": "q"})).await;
@@ -111,7 +115,9 @@ async fn each_port_refuses_producers_until_the_backlog_is_gone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quota_covers_a_prefix_and_its_adoption_and_operators_see_it() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
-    let (client, cli, admin) = (connect(&cluster).await, Cli::of(&cluster), cluster.nodes()[0].admin_address());
+    let client = connect(&cluster).await;
+    let cli = Cli::of(&cluster);
+    let admin = cluster.nodes()[0].admin_address();
     cli.text("keyspace create app --from-prefix app/ --timeout 1m").await;
     for (arguments, code) in [("app", 2), ("app --bytes 0", 2), ("none --bytes 1", 4), ("default --bytes 1", 4)] {
         assert_eq!(cli.run(&format!("keyspace quota {arguments}")).await.code, code, "{arguments}");
@@ -165,7 +171,9 @@ async fn a_quota_covers_a_prefix_and_its_adoption_and_operators_see_it() {
 async fn the_count_is_exact_through_moves_and_the_refusal_outlasts_restarts() {
     const ROWS: u64 = 5_000;
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
-    let (client, cli, bytes) = (connect(&cluster).await, Cli::of(&cluster), ROWS * (ROW_BYTES + 22));
+    let client = connect(&cluster).await;
+    let cli = Cli::of(&cluster);
+    let bytes = ROWS * (ROW_BYTES + 22);
     cli.text("keyspace create app --timeout 1m").await;
     client.set_keyspace_quota("app", Some(bytes), "test").await.unwrap();
     let app = client.keyspace("app").await.unwrap();

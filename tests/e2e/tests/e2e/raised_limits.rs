@@ -53,7 +53,8 @@ async fn swap(txn: Transaction, left: Bytes, right: Bytes) -> Result<(), Error> 
 #[ignore = "deep tier"]
 async fn raised_limits_apply_to_every_operation_through_every_node() {
     let cluster = raised().await;
-    let (left, right) = (long_key(b'a'), long_key(b'z'));
+    let left = long_key(b'a');
+    let right = long_key(b'z');
     for node in cluster.node_ids() {
         let builder = Client::builder().endpoints([cluster.node(node).grpc_address()]).only_these_endpoints();
         let client = builder.deadline(TIMEOUT).connect().await.unwrap();

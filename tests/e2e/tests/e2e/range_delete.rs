@@ -12,7 +12,8 @@ async fn the_printed_timestamp_and_command_restore_every_batch() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
     let client = cluster.client().await.unwrap();
     eventually("the cluster version to allow holds", async || client.holds().await).await;
-    let (cli, path) = (Cli::of(&cluster), cluster.dir().join("rows.csv"));
+    let cli = Cli::of(&cluster);
+    let path = cluster.dir().join("rows.csv");
     let text = async |line: &str| cli.text(&format!("{line} --timeout 60s")).await;
     // Each group has more keys than one batch deletes.
     let rows = (0..2_200).map(|row| format!("{}{row},{row}\n", ["b", "y"][row % 2]));

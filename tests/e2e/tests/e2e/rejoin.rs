@@ -59,7 +59,8 @@ async fn wait_addresses(client: &Client, expect: &[String]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_follows_a_rolling_address_change() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, moved) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), on_new_ports(&cluster));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let moved = on_new_ports(&cluster);
     let mut addresses = cluster.endpoints();
     for (at, node) in moved.nodes().iter().enumerate() {
         client.put("k", node.id().to_string()).await.unwrap();
@@ -76,7 +77,8 @@ async fn a_client_follows_a_rolling_address_change() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_ignores_another_cluster_at_a_reused_address() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, gone) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), cluster.node(NodeId(1)));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let gone = cluster.node(NodeId(1));
     cluster.lead_all(gone.id()).await.unwrap();
     client.put("k", "v").await.unwrap();
     gone.kill().unwrap();
@@ -123,7 +125,8 @@ async fn a_node_rejoins_after_its_disk_is_remounted_despite_a_new_peer() {
 
     // The newcomer should soon learn the identity from the catalog. If it does not, the rest of the test fails.
     let _ = wait_known(cluster.node(newcomer), away, Duration::from_secs(20)).await;
-    let (data_dir, unmounted) = (cluster.node(away).data_dir().to_owned(), cluster.dir().join("unmounted"));
+    let data_dir = cluster.node(away).data_dir().to_owned();
+    let unmounted = cluster.dir().join("unmounted");
     std::fs::rename(&data_dir, &unmounted).unwrap();
     // Pause the old peers, which would make the node exit before it contacts the newcomer.
     for node in [first, third] {

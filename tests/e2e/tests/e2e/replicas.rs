@@ -153,7 +153,8 @@ async fn unsafe_membership_changes_are_refused() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     let new = cluster.join().await.unwrap();
-    let (group, n) = (GroupId(2), NodeId);
+    let group = GroupId(2);
+    let n = NodeId;
     let before = client.groups().await.unwrap();
     let failed = Reason::FailedPrecondition;
     assert_refused(client.remove_replicas(group, &[n(1), n(2)], ACTOR), failed, "a majority").await;
@@ -278,7 +279,8 @@ async fn membership_changes_under_node_kills_lose_no_data() {
     let mut cluster = builder.set("storage.flush_interval_ms", 300).start().await.unwrap();
     cluster.join().await.unwrap();
     let ledger = Arc::new(Ledger::new());
-    let (stop, admin) = (CancellationToken::new(), cluster.client().await.unwrap());
+    let stop = CancellationToken::new();
+    let admin = cluster.client().await.unwrap();
     let load = Load { rows: lettered_rows(""), on_row: Arc::new(|_, _| {}) };
     let clients = vec![cluster.client().await.unwrap(); 8];
     let groups = cluster.groups();
@@ -305,7 +307,8 @@ async fn membership_changes_under_node_kills_lose_no_data() {
 async fn a_removed_replica_on_a_hung_node_does_not_act_as_its_successor() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
-    let (group, new) = (GroupId(2), cluster.join().await.unwrap());
+    let group = GroupId(2);
+    let new = cluster.join().await.unwrap();
     add(&client, group, new).await;
     client.put("k", "v").await.unwrap();
     cluster.node(new).stop().unwrap();
@@ -325,7 +328,8 @@ async fn a_removed_replica_on_a_hung_node_does_not_act_as_its_successor() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_rejoins_after_all_its_configured_peers_are_gone() {
     let mut cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
-    let (first, second) = (NodeId(1), cluster.join().await.unwrap());
+    let first = NodeId(1);
+    let second = cluster.join().await.unwrap();
     // The third node has no replicas, and its configuration names only the first node.
     let third = cluster.join().await.unwrap();
     let path = cluster.node(third).config_path().to_owned();
@@ -351,7 +355,9 @@ async fn a_node_rejoins_after_all_its_configured_peers_are_gone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_founder_whose_disk_was_wiped_does_not_found_a_second_cluster() {
     let mut cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
-    let (founder, second, third) = (NodeId(1), cluster.join().await.unwrap(), cluster.join().await.unwrap());
+    let founder = NodeId(1);
+    let second = cluster.join().await.unwrap();
+    let third = cluster.join().await.unwrap();
     let client = cluster.client().await.unwrap();
     for group in cluster.groups() {
         add(&client, group, second).await;
@@ -400,7 +406,8 @@ async fn a_replica_removed_while_its_node_was_down_is_deleted_after_restart() {
 async fn replica_changes_survive_a_crash_at_each_step() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
-    let (group, new) = (GroupId(2), cluster.join().await.unwrap());
+    let group = GroupId(2);
+    let new = cluster.join().await.unwrap();
     let crashes = |point| {
         let node = cluster.node(new);
         node.crash_at(point);
@@ -452,7 +459,8 @@ async fn founders_restart_from_the_catalog_after_leaving_the_default_group() {
     remove(&client, GroupId::DEFAULT, &[NodeId(2), NodeId(3)]).await;
     let routes = client.routes().await.unwrap();
     let last = routes.routes.last().unwrap();
-    let (version, route) = (routes.version, drover_client::RouteId(last.route_id));
+    let version = routes.version;
+    let route = drover_client::RouteId(last.route_id);
     client.split_route(version, route, [&last.start[..], b"zz"].concat(), ACTOR).await.unwrap();
     client.put("k", "v").await.unwrap();
 

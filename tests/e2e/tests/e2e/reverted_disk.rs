@@ -10,7 +10,8 @@ use drover_types::NodeId;
 async fn a_follower_restored_from_an_old_image_gives_up_its_replicas() {
     // Only the leader that received the acknowledgements knows of them, so avoid spurious elections.
     let cluster = Cluster::builder().data_groups(1).set("raft.election_max_ms", 2_000).start().await.unwrap();
-    let (leader, follower) = (NodeId(1), cluster.node(NodeId(3)));
+    let leader = NodeId(1);
+    let follower = cluster.node(NodeId(3));
     cluster.lead_all(leader).await.unwrap();
     let client = cluster.client_of(leader).await.unwrap().with_deadline(TIMEOUT);
     let image = cluster.dir().join("image");

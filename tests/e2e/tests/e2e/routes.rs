@@ -60,7 +60,8 @@ async fn many_splits_under_heavy_writes_cause_no_errors_or_loss() {
     let splitting = async {
         for n in 0..SPLITS {
             let done = split(&splitter, &format!("{:08}", (n * 61 + 17) * 1_000_003 % 100_000_000)).await;
-            let (left, right) = (done.left.unwrap(), done.right.unwrap());
+            let left = done.left.unwrap();
+            let right = done.right.unwrap();
             assert_eq!((left.group_id, left.shard_id), (right.group_id, right.shard_id), "a split moves nothing");
             assert_eq!(left.end.unwrap(), right.start);
         }
@@ -267,7 +268,8 @@ async fn route_sizes_reflect_written_data() {
     for node in cluster.node_ids() {
         let mut raw = distribution(&cluster, node).await;
         eventually("the sizes to reflect the writes", async || {
-            let (mut routes, mut start) = (Vec::new(), Some(Bytes::new()));
+            let mut routes = Vec::new();
+            let mut start = Some(Bytes::new());
             while let Some(from) = start {
                 let request = ListRoutesRequest { start: from, limit: 2, with_sizes: true, ..Default::default() };
                 let page = raw.list_routes(request).await.map_err(|status| status.to_string())?.into_inner();
@@ -275,7 +277,9 @@ async fn route_sizes_reflect_written_data() {
                 start = page.next;
             }
             let found = |key: &str| routes.iter().find(|route| route.start == key).cloned().unwrap();
-            let (empty, full, other) = (found(""), found("d"), found("n"));
+            let empty = found("");
+            let full = found("d");
+            let other = found("n");
             assert!(routes.iter().all(|route| route.leader != 0), "sizes come from leaders: {routes:?}");
             assert!(routes.iter().all(|route| route.acquired_version == Some(CatalogVersion::FIRST.0)), "{routes:?}");
             let bytes = [&empty, &full, &other].map(|route| route.approximate_bytes.unwrap());
@@ -450,7 +454,8 @@ async fn invalid_splits_are_refused_and_change_nothing() {
 /// Follows a watch up to version `last` and asserts that it has no gaps. Returns the versions and the resulting route
 /// count.
 async fn follow(watch: &mut RouteWatch, last: CatalogVersion) -> (Vec<u64>, usize) {
-    let (mut versions, mut routes) = (Vec::new(), 0);
+    let mut versions = Vec::new();
+    let mut routes = 0;
     loop {
         match watch.next().await.unwrap().unwrap().event.unwrap() {
             RouteEventKind::Snapshot(part) => {

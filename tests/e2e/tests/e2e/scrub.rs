@@ -61,7 +61,8 @@ fn middle(bytes: &[u8]) -> usize {
 }
 
 fn flip(path: &Path) {
-    let (bytes, file) = (fs::read(path).unwrap(), File::options().write(true).open(path).unwrap());
+    let bytes = fs::read(path).unwrap();
+    let file = File::options().write(true).open(path).unwrap();
     file.write_all_at(&[bytes[middle(&bytes)] ^ 2], middle(&bytes) as u64).unwrap();
 }
 
@@ -78,14 +79,16 @@ async fn assert_found(node: &Node, dir: &str, part: &str, damage: fn(&Path)) {
     damage(&path);
     let finding = if dir == "raftlog" { "rewrote the Raft log" } else { "the replica is damaged" };
     node.wait_log(finding, TIMEOUT).await.unwrap();
-    let (log, name) = (node.log(), path.file_name().unwrap().to_str().unwrap());
+    let log = node.log();
+    let name = path.file_name().unwrap().to_str().unwrap();
     assert!(log.lines().any(|line| line.contains(finding) && line.contains(name)), "{name}: {log}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn flipped_bits_in_a_table_and_in_the_log_are_found() {
     let cluster = cluster_with_tables(50).await;
-    let (node, cli) = (cluster.node(VICTIM), Cli::of(&cluster));
+    let node = cluster.node(VICTIM);
+    let cli = Cli::of(&cluster);
     shows(&cli, "health", 0, "healthy\n", "verified: 2 of 6 replicas since ").await;
     assert_found(node, STORE, ".sst", flip).await;
     shows(&cli, "health", 1, "degraded\n", "checksum mismatch in the block at offset ").await;
@@ -104,7 +107,8 @@ async fn a_moved_log_is_noticed_within_seconds_at_the_default_interval() {
 #[ignore = "deep tier"]
 async fn every_row_survives_a_flipped_bit_and_then_a_lost_node() {
     let cluster = cluster_with_tables(2_000).await;
-    let (node, cli) = (cluster.node(VICTIM), Cli::of(&cluster));
+    let node = cluster.node(VICTIM);
+    let cli = Cli::of(&cluster);
     let rows = cluster.all_rows(NodeId(1)).await.unwrap();
     assert_found(node, STORE, ".sst", flip).await;
     shows(&cli, "health", 1, "degraded\n", ".sst").await;
@@ -155,7 +159,8 @@ async fn compactions_purges_snapshots_and_removals_are_not_damage() {
     let builder = builder.set("raft.log_retention_entries", 10).set("raft.purge_batch_entries", 1);
     let builder = builder.set("storage.raftlog_file_bytes", 1 << 20).set("storage.raftlog_max_bytes", 16 << 20);
     let cluster = builder.start().await.unwrap();
-    let (node, cli) = (cluster.node(VICTIM), Cli::of(&cluster));
+    let node = cluster.node(VICTIM);
+    let cli = Cli::of(&cluster);
     for _ in 0..3 {
         node.kill().unwrap();
         write(&cluster, 0..100, 50_000).await;

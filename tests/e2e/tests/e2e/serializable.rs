@@ -60,7 +60,8 @@ async fn disturb(cluster: &Cluster, seed: u64, stop: &CancellationToken, done: i
 async fn histories(kind: Datatype, seed: u64) {
     let cluster = cluster().await;
     let workload = Transactions { keys: KEYS.map(str::to_owned).to_vec(), kind, txns_per_key_set: 100, seed };
-    let (recorder, stop) = (Arc::new(Recorder::default()), CancellationToken::new());
+    let recorder = Arc::new(Recorder::default());
+    let stop = CancellationToken::new();
     let nemesis = disturb(&cluster, seed, &stop, || recorder.acknowledged());
     tokio::join!(workload.run(clients(&cluster).await, &recorder, &stop), nemesis);
     cluster.wait_ready(TIMEOUT).await.unwrap();
@@ -78,7 +79,8 @@ async fn the_bank_total_is_constant_while_accounts_move() {
     let client = cluster.client().await.unwrap();
     let bank = Bank { accounts: 12, initial_balance: 100 };
     bank.fill(&client).await.unwrap();
-    let (report, stop) = (Arc::new(BankReport::default()), CancellationToken::new());
+    let report = Arc::new(BankReport::default());
+    let stop = CancellationToken::new();
     let nemesis = disturb(&cluster, 23, &stop, || report.transfers());
     let writers = clients(&cluster).await;
     tokio::join!(bank.run(writers, vec![client.clone(); 2], &report, &stop), nemesis);
@@ -129,7 +131,8 @@ async fn write_skew_and_phantoms_are_prevented() {
 #[tokio::test(flavor = "multi_thread")]
 async fn write_skew_and_phantoms_are_prevented_while_ranges_move() {
     assert_at_most_one_commits(async |cluster, commits| {
-        let (client, groups) = (cluster.client().await.unwrap(), cluster.data_groups());
+        let client = cluster.client().await.unwrap();
+        let groups = cluster.data_groups();
         // The range contains one of the two keys in half of the rounds, and both in the others.
         let interval = Interval::new("b/", End::Key("c".into())).unwrap();
         let shuttle = Shuttle { client, interval, groups: [groups[0], groups[2]] };
@@ -148,7 +151,8 @@ async fn write_skew_and_phantoms_are_prevented_while_ranges_move() {
 async fn assert_at_most_one_commits(disturb: impl AsyncFnOnce(&Cluster, &AtomicUsize)) {
     let cluster = cluster().await;
     let clients = clients(&cluster).await;
-    let (commits, stop) = (AtomicUsize::new(0), CancellationToken::new());
+    let commits = AtomicUsize::new(0);
+    let stop = CancellationToken::new();
     let nemesis = async {
         disturb(&cluster, &commits).await;
         stop.cancel();
@@ -162,7 +166,8 @@ async fn assert_at_most_one_commits(disturb: impl AsyncFnOnce(&Cluster, &AtomicU
             // Alternate between one group and two.
             let left = format!("b/{round}/x");
             let right = format!("{}/{round}/y", if round % 2 == 0 { "b" } else { "y" });
-            let (here, there) = (&clients[round % clients.len()], &clients[(round / 2) % clients.len()]);
+            let here = &clients[round % clients.len()];
+            let there = &clients[(round / 2) % clients.len()];
             let scans = round % 4 < 2;
             let (one, two) =
                 tokio::join!(write_unless(here, &left, &right, scans), write_unless(there, &right, &left, scans));

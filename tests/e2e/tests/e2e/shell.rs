@@ -337,7 +337,8 @@ impl Piped {
         let mut command = tokio::process::Command::from(command(cluster, arguments));
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
-        let (input, responses) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let input = child.stdin.take().unwrap();
+        let responses = child.stdout.take().unwrap();
         Self { child, input, responses: BufReader::new(responses).lines() }
     }
 
@@ -351,7 +352,8 @@ impl Piped {
     async fn end(mut self, rest: &str) -> ShellResult {
         self.input.write_all(rest.as_bytes()).await.unwrap();
         drop(self.input);
-        let (mut out, mut err) = (String::new(), String::new());
+        let mut out = String::new();
+        let mut err = String::new();
         while let Some(line) = self.responses.next_line().await.unwrap() {
             out += &(line + "\n");
         }

@@ -53,7 +53,8 @@ fn phase(entry: &Value, name: &str) -> Duration {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_script_is_named_in_its_pipeline_on_any_node_and_a_missing_node_is_reported() {
     let redis = forwarding::start(logging()).await;
-    let (cluster, mut clients) = (&redis.cluster, [forwarding::make_busy(&redis, "jobs").await, redis.client(2).await]);
+    let cluster = &redis.cluster;
+    let mut clients = [forwarding::make_busy(&redis, "jobs").await, redis.client(2).await];
     for client in &mut clients {
         text(client, "CLIENT SETNAME worker").await;
         let commands = [vec!["SET", "k", "secret"], vec!["EVAL", SCRIPT, "1", "jobs", "secret"]];
@@ -73,7 +74,8 @@ async fn a_slow_script_is_named_in_its_pipeline_on_any_node_and_a_missing_node_i
     cli.refused("slow --protocol reddis", "INVALID_ARGUMENT").await;
 
     let connections = async |count: u64| {
-        let (listed, fields) = (get_json(cluster, "/v1/clients").await, json!({"port": "redis", "connections": count}));
+        let listed = get_json(cluster, "/v1/clients").await;
+        let fields = json!({"port": "redis", "connections": count});
         find(&listed["clients"], &fields).map(drop).ok_or(listed.to_string())
     };
     eventually("both connections", async || connections(2).await).await;
@@ -91,9 +93,11 @@ async fn a_slow_script_is_named_in_its_pipeline_on_any_node_and_a_missing_node_i
 async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_readers() {
     let cluster = with_all_ports(logging().with_tls()).start_alone(None).await.unwrap();
     wait_all_serving(&cluster).await;
-    let (node, dialer, root) = (cluster.node(NodeId(1)), cluster.dialer(), cluster.client().await.unwrap());
-    let (mut redis, etcd) =
-        (redis::dial(&dialer, &node.redis_address()).await, etcd::dial(&dialer, &node.etcd_address()));
+    let node = cluster.node(NodeId(1));
+    let dialer = cluster.dialer();
+    let root = cluster.client().await.unwrap();
+    let mut redis = redis::dial(&dialer, &node.redis_address()).await;
+    let etcd = etcd::dial(&dialer, &node.etcd_address());
     let s3 = s3::Client::new(dialer.clone(), &node.s3_address());
     let aws = aws::Client::new(dialer, &node.aws_address()).with_timeout(3 * TIMEOUT);
     let grants =
@@ -149,7 +153,8 @@ async fn every_port_tells_whose_fault_an_error_is_and_shows_a_key_only_to_its_re
     let started = Instant::now();
     let receive = sqs(&aws, "ReceiveMessage", json!({"QueueUrl": "app1", "WaitTimeSeconds": 3}));
     tokio::join!(text(&mut redis, "BLPOP empty 3"), receive);
-    let (waited, log) = (started.elapsed(), get_json(&cluster, "/v1/slow").await);
+    let waited = started.elapsed();
+    let log = get_json(&cluster, "/v1/slow").await;
     for command in ["blpop", "ReceiveMessage"] {
         assert!(duration(entry(&log, json!({"command": command}))) + Duration::from_millis(500) < waited, "{log}");
     }

@@ -55,7 +55,8 @@ fn url(cluster: &Cluster, node: NodeId) -> String {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn two_removed_replicas_that_follow_each_other_learn_of_their_removal() {
-    let (cluster, pair) = (start().await, [NodeId(1), NodeId(2)]);
+    let cluster = start().await;
+    let pair = [NodeId(1), NodeId(2)];
     pair.iter().for_each(|node| cut_from_majority(&cluster, *node));
     tokio::join!(remove(&cluster, &pair), tokio::time::sleep(LOSS_OF_CONTACT));
     cluster.heal();
@@ -66,7 +67,9 @@ async fn two_removed_replicas_that_follow_each_other_learn_of_their_removal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_reaches_no_member_gets_topology_and_routes_from_another_node() {
-    let (cluster, node, relay) = (start().await, NodeId(1), NodeId(2));
+    let cluster = start().await;
+    let node = NodeId(1);
+    let relay = NodeId(2);
     remove(&cluster, &[relay]).await;
     wait_removal_known(&cluster, node, relay, SOON).await;
     cut_from_majority(&cluster, node);

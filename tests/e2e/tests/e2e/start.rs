@@ -105,7 +105,8 @@ async fn place_replicas(client: &Client, nodes: &[u64]) {
     let wanted = BTreeSet::from_iter(nodes.iter().copied());
     let placed = async || -> Result<(), Box<dyn std::error::Error>> {
         for group in client.groups().await? {
-            let (id, held) = (GroupId(group.group_id), group.replicas.iter().map(|it| it.node_id).collect());
+            let id = GroupId(group.group_id);
+            let held = group.replicas.iter().map(|it| it.node_id).collect();
             let is_settled = group.replicas.iter().all(|replica| replica.state() == ReplicaState::Active);
             match (wanted.difference(&held).next(), held.difference(&wanted).next()) {
                 _ if !is_settled => {}
@@ -139,7 +140,8 @@ async fn a_cluster_grows_from_one_node_and_restarts_from_its_directories() {
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
     client(cluster.node(FIRST)).await.put("k", "v").await.unwrap();
     let second = cluster.add_node(Some("rack-2")).await.unwrap();
-    let (founder, joiner) = (cluster.node(FIRST), cluster.node(second));
+    let founder = cluster.node(FIRST);
+    let joiner = cluster.node(second);
     let id = cluster_id(founder).await;
     assert!(founder.log().lines().any(|line| line.contains("founded a new cluster") && line.contains(&id)));
     let compat = client(founder).await.compat(drover_client::CompatAction::Show, "test").await.unwrap();
@@ -180,7 +182,8 @@ async fn data_alone_repeats_the_last_start_with_or_without_ids() {
     for has_ids in [false, true] {
         let layout = Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", "7d");
         let cluster = if has_ids { layout.prepare() } else { layout.prepare_without_ids() }.unwrap();
-        let (node, audit_file) = (cluster.node(FIRST), cluster.dir().join("audit.jsonl"));
+        let node = cluster.node(FIRST);
+        let audit_file = cluster.dir().join("audit.jsonl");
         node.add_flags(&["--log-audit-file", audit_file.to_str().unwrap(), "--log-format", "json"]);
         restart(node).await;
         client(node).await.put("k", "v").await.unwrap();
@@ -266,7 +269,8 @@ async fn a_waiting_node_says_why_and_stops_cleanly() {
         node.wait_log(why, TIMEOUT).await.unwrap();
         let admin = node.admin_address();
         let get = async |path| eventually(path, async || http_get(&admin, path).await).await;
-        let (alive, ready) = (get("/healthz").await, get("/readyz").await);
+        let alive = get("/healthz").await;
+        let ready = get("/readyz").await;
         assert_eq!((alive.status, ready.status), (200, 503));
         assert!(ready.body.contains(why), "{}", ready.body);
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", node.grpc_address())).unwrap();
@@ -308,7 +312,8 @@ async fn a_wiped_founder_refuses_clients_once_an_old_peer_calls() {
     const DISPUTED: &str = "to keep the new cluster, run `drover init`";
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
     let second = cluster.add_node(None).await.unwrap();
-    let (founder, peer) = (cluster.node(FIRST), cluster.node(second));
+    let founder = cluster.node(FIRST);
+    let peer = cluster.node(second);
     peer.wait_log("connected to peer", TIMEOUT).await.unwrap();
     // Until its first heartbeat, the peer would exit when another cluster refuses its registration.
     let through_peer = client(peer).await;
@@ -373,7 +378,8 @@ async fn a_founder_restarts_without_its_replicas_but_not_after_its_removal() {
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
     cluster.add_node(None).await.unwrap();
     let third = cluster.add_node(None).await.unwrap();
-    let (founder, operator) = (cluster.node(FIRST), client(cluster.node(third)).await);
+    let founder = cluster.node(FIRST);
+    let operator = client(cluster.node(third)).await;
     operator.put("k", "v").await.unwrap();
     operator.drain_node(FIRST, true, "test").await.unwrap();
     place_replicas(&operator, &[2, 3]).await;

@@ -22,8 +22,10 @@ async fn expect(cli: &Cli, flags: &str, code: i32, part: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_check_runs_beside_the_node_and_writes_nothing() {
     let cluster = Cluster::builder().redis().start_alone(None).await.unwrap();
-    let (cli, node) = (Cli::plaintext(&cluster), &cluster.nodes()[0]);
-    let (data, dir) = (format!("--data {}", node.data_dir().display()), cluster.dir().display());
+    let cli = Cli::plaintext(&cluster);
+    let node = &cluster.nodes()[0];
+    let data = format!("--data {}", node.data_dir().display());
+    let dir = cluster.dir().display();
     expect(&cli, &data, 0, "would resume as node 1").await;
     node.kill().unwrap();
     fs::write(cluster.dir().join("without-ports.toml"), "").unwrap();
@@ -62,7 +64,8 @@ async fn a_check_runs_beside_the_node_and_writes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn configured_ids_and_certificates_are_checked() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).with_tls().start().await.unwrap();
-    let (cli, config) = (Cli::of(&cluster), format!("--config {}", cluster.nodes()[0].config_path().display()));
+    let cli = Cli::of(&cluster);
+    let config = format!("--config {}", cluster.nodes()[0].config_path().display());
     expect(&cli, &config, 0, "would resume as node 1").await;
     expect(&cli, &format!("{config} --cluster-id {}", "1".repeat(32)), 5, "cannot use the data directory").await;
     let data = format!("--data {}", cluster.nodes()[0].data_dir().display());
@@ -79,7 +82,8 @@ async fn configured_ids_and_certificates_are_checked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn configured_ids_do_not_excuse_a_node_from_tls() {
     let cluster = Cluster::builder().nodes(1).prepare().unwrap();
-    let (cli, node) = (Cli::plaintext(&cluster), &cluster.nodes()[0]);
+    let cli = Cli::plaintext(&cluster);
+    let node = &cluster.nodes()[0];
     // No machine has this address, so nothing could listen even without the refusal.
     for flag in ["--node-grpc-listen", "--node-admin-listen", "--redis-listen"] {
         let flags = format!("--found --config {} {flag} 192.0.2.1:1", node.config_path().display());

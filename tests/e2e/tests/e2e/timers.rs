@@ -11,7 +11,8 @@ use drover_types::NodeId;
 /// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_longer_timers_than_its_voters_serves_no_stale_read() {
-    let (old, other) = (NodeId(3), NodeId(2));
+    let old = NodeId(3);
+    let other = NodeId(2);
     let builder = Cluster::builder().data_groups(1).with_proxies().set_on(old, "raft.election_max_ms", 60_000);
     let cluster = builder.set("raft.read_mode", "lease").start().await.unwrap();
     cluster.lead_all(old).await.unwrap();

@@ -56,7 +56,8 @@ impl Fixture {
     }
 
     async fn abort(&mut self, id: u8, primary: &'static str, start_ts: Timestamp) -> v1::TxnState {
-        let (txn_id, primary) = (txn_id(id), primary.into());
+        let txn_id = txn_id(id);
+        let primary = primary.into();
         let request = v1::TxnAbortRequest { txn_id, primary, start_ts: start_ts.raw(), timeout_ms: 0, keyspace_id: 0 };
         self.txn.abort(request).await.unwrap().into_inner()
     }
@@ -92,7 +93,8 @@ fn delete(key: impl Into<Bytes>) -> v1::Mutation {
 }
 
 fn request(id: u8, start_ts: Timestamp, mutations: Vec<v1::Mutation>) -> v1::TxnCommitRequest {
-    let (txn_id, start_ts) = (txn_id(id), start_ts.raw());
+    let txn_id = txn_id(id);
+    let start_ts = start_ts.raw();
     v1::TxnCommitRequest { txn_id, attempt: 1, start_ts, mutations, ..v1::TxnCommitRequest::default() }
 }
 
@@ -181,7 +183,9 @@ async fn a_finished_transaction_returns_its_original_outcome() {
 async fn an_abort_under_a_secondary_key_that_races_with_the_commit_leaves_both_writes_or_neither() {
     let mut this = Fixture::new(&[]).await;
     for id in 0..100 {
-        let (start_ts, value, mut txn) = (this.begin().await, Bytes::from(vec![id]), this.txn.clone());
+        let start_ts = this.begin().await;
+        let value = Bytes::from(vec![id]);
+        let mut txn = this.txn.clone();
         let commit = txn.commit(request(id, start_ts, vec![put(LEFT, value.clone()), put(RIGHT, value.clone())]));
         let abort = async {
             // Each round trip lets the commit get further.
@@ -336,7 +340,9 @@ async fn read_validation_limits_live_rows_and_deleted_keys_separately() {
     // Each step has the jobs to enqueue, the jobs to dequeue, and the expected refusal for a transaction that read the
     // whole queue.
     let steps: [(u32, u32, Option<&str>); 4] = [(5, 5, None), (3, 0, None), (1, 0, Some(rows)), (0, 4, Some(keys))];
-    let (mut added, mut taken, mut id) = (0, 0, 0);
+    let mut added = 0;
+    let mut taken = 0;
+    let mut id = 0;
     for (step, (more, fewer, refusal)) in (1..).zip(steps) {
         for n in added..added + more {
             this.client.put(format!("b/{n:04}"), "job").await.unwrap();
@@ -344,11 +350,13 @@ async fn read_validation_limits_live_rows_and_deleted_keys_separately() {
         for n in taken..taken + fewer {
             this.client.delete(format!("b/{n:04}")).await.unwrap();
         }
-        (added, taken) = (added + more, taken + fewer);
+        added += more;
+        taken += fewer;
         // Reads are validated in apply with one group, and by a refresh with two.
         for written in [&[LEFT][..], &[LEFT, RIGHT]] {
             id += 1;
-            let (case, start_ts) = (format!("step {step}, {written:?}"), this.begin().await);
+            let case = format!("step {step}, {written:?}");
+            let start_ts = this.begin().await;
             let mutations = written.iter().map(|key| put(*key, case.clone())).collect();
             let before = this.value(LEFT).await;
             let response = this

@@ -87,7 +87,9 @@ impl Fixture {
         let began = Instant::now();
         let nodes = self.cluster.nodes();
         let of = |offset: u64| &nodes[usize::try_from((round + offset) % 3).unwrap()];
-        let (victim, steady, stalled) = (of(0), of(1), of(2));
+        let victim = of(0);
+        let steady = of(1);
+        let stalled = of(2);
         victim.crash_at(Some(&format!("{point}:{}", passes(point))));
         victim.restart().unwrap();
         self.cluster.wait_ready(TIMEOUT).await.unwrap();

@@ -71,7 +71,8 @@ async fn a_transaction_that_reads_a_hot_key_commits_through_any_node() {
 #[ignore = "deep tier"]
 async fn a_script_that_reads_a_hot_key_and_sixty_others_commits() {
     against_hot_writers(async |cluster, node| {
-        let (script, gets) = (cluster.dir().join("script"), (0..60).map(|n| format!("get 0k{n}\n")));
+        let script = cluster.dir().join("script");
+        let gets = (0..60).map(|n| format!("get 0k{n}\n"));
         std::fs::write(&script, format!("get 0hot\n{}put 0out done\n", gets.collect::<String>())).unwrap();
         let mut command = tokio::process::Command::new(drover_binary().unwrap());
         command.args(["txn", "run", "--timeout", "2m"]).arg(&script);
@@ -132,7 +133,8 @@ async fn a_commit_of_many_keys_with_a_long_primary_stays_within_the_memory_bound
 async fn validating_ranges_of_large_values_stays_within_the_memory_bound() {
     let cluster = Cluster::builder().nodes(1).data_groups(3).start().await.unwrap();
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
-    let (value, mut start_ts) = (Bytes::from(vec![7; 8 << 20]), 0);
+    let value = Bytes::from(vec![7; 8 << 20]);
+    let mut start_ts = 0;
     for n in 0..12 {
         start_ts = client.put(format!("0large{n}"), value.clone()).await.unwrap().raw();
     }

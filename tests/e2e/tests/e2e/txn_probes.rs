@@ -54,8 +54,10 @@ async fn two_writes_are_seen_in_one_order_by_all_readers() {
     let cluster = cluster().await;
     let of = async |deadline| clients(&cluster, deadline).await.into_iter().map(|(_, client)| client).collect();
     // A pair waits for all its readers, so they use a short deadline in case their node is paused.
-    let (writers, readers): (Vec<Client>, Vec<Client>) = (of(DEADLINE).await, of(Duration::from_millis(300)).await);
-    let (count, stop) = (Arc::new(PairCount::default()), CancellationToken::new());
+    let writers: Vec<Client> = of(DEADLINE).await;
+    let readers: Vec<Client> = of(Duration::from_millis(300)).await;
+    let count = Arc::new(PairCount::default());
+    let stop = CancellationToken::new();
     // The two writers of a lane go through different nodes.
     let lanes = [(0, 1), (1, 2), (2, 0), (1, 0), (2, 1), (0, 2)];
     let lanes = lanes.map(|(x, y)| ([writers[x].clone(), writers[y].clone()], readers.clone())).into_iter();
@@ -84,7 +86,8 @@ async fn two_writes_are_seen_in_one_order_by_all_readers() {
 #[ignore = "deep tier"]
 async fn a_session_reads_its_writes_through_every_node() {
     let cluster = cluster().await;
-    let (reads, stop) = (Arc::new(AtomicUsize::new(0)), CancellationToken::new());
+    let reads = Arc::new(AtomicUsize::new(0));
+    let stop = CancellationToken::new();
     let sessions = Sessions { sessions: 6, seed: 22 };
     let running = sessions.run(clients(&cluster, DEADLINE).await, &reads, &stop);
     let done = || reads.load(Ordering::SeqCst);
@@ -103,11 +106,14 @@ async fn a_commit_resent_through_any_node_applies_once() {
     let cluster = cluster().await;
     let gateways = clients(&cluster, DEADLINE).await.into_iter();
     let gateways = gateways.map(|(node, client)| Gateway::new(client, &cluster.node(node).grpc_address()));
-    let (report, stop) = (Arc::new(IncrementReport::default()), CancellationToken::new());
+    let report = Arc::new(IncrementReport::default());
+    let stop = CancellationToken::new();
     let increments = Increments { tasks: 6, seed: 23 };
     let running = increments.run(gateways.collect(), &report, &stop);
     let tried = under_faults(&cluster, 23, 40, || report.acknowledged(), stop.clone(), running).await;
-    let (acknowledged, repeated, unknown) = (report.acknowledged(), report.repeated(), report.unknown());
+    let acknowledged = report.acknowledged();
+    let repeated = report.repeated();
+    let unknown = report.unknown();
     let client = cluster.client().await.unwrap();
     let settled = increments.settle(&client, tried).await.unwrap();
     let of = |outcome| settled.iter().filter(|increment| increment.outcome == outcome).count();

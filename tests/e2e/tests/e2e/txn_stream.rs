@@ -64,7 +64,8 @@ async fn a_node_runs_a_transaction_again_and_any_node_settles_it() {
     cluster_version(&client, OWN_VERSION).await;
     let connect =
         async |node: usize| TransactionsClient::connect(format!("http://{}", cluster.endpoints()[node])).await;
-    let (stub, other) = (connect(0).await.unwrap(), connect(1).await.unwrap());
+    let stub = connect(0).await.unwrap();
+    let other = connect(1).await.unwrap();
     let settle = async |token: Bytes| other.clone().settle(v1::SettleRunRequest { token, timeout_ms: 0 }).await;
 
     // Only the first run has a conflict, because the second reads the changed key from the snapshot.
@@ -101,7 +102,8 @@ async fn a_node_runs_a_transaction_again_and_any_node_settles_it() {
     for n in 0..12 {
         client.put(format!("large/{n:02}"), vec![7; 200_000]).await.unwrap();
     }
-    let (mut run, mut pages) = (Run::open(&stub).await, Vec::new());
+    let mut run = Run::open(&stub).await;
+    let mut pages = Vec::new();
     let mut keys = Some(v1::run_scan::Keys::Prefix("large/".into()));
     while keys.is_some() {
         let page = run.send(Step::Scan(v1::RunScan { keys, ..Default::default() })).await.unwrap();
@@ -127,7 +129,8 @@ async fn a_node_runs_a_transaction_again_and_any_node_settles_it() {
     run.write("b", mutation::Update::Increment(1)).await.unwrap();
     assert_eq!(run.commit().await.unwrap_err().code(), Code::FailedPrecondition);
     assert_eq!(Run::open(&stub).await.write("", put("")).await.unwrap_err().code(), Code::InvalidArgument);
-    let (mut run, mut sent) = (Run::open(&stub).await, 0);
+    let mut run = Run::open(&stub).await;
+    let mut sent = 0;
     while run.write("huge", put(vec![0; 3 << 20])).await.is_ok() {
         sent += 3;
     }

@@ -59,7 +59,8 @@ fn restore_image(node: &Node) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_catalog_leader_heals_after_its_log_is_deleted_while_it_runs() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(1));
     cluster.lead(GroupId::DEFAULT, node.id(), TIMEOUT).await.unwrap();
     let delete = async || {
         fs::rename(node.data_dir().join("raftlog"), cluster.dir().join("deleted")).unwrap();
@@ -81,7 +82,8 @@ async fn a_founder_heals_from_an_image_that_knows_no_other_node() {
     let client = cluster.client().await.unwrap();
     client.set_balance_policy("interval", "300ms", "test").await.unwrap();
     converged(&client, "three replicas", |groups| groups.iter().all(|group| group.replicas.len() == 3)).await;
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(1));
     assert_heals(&cluster, &client, node, async || restore_image(node)).await;
 }
 
@@ -89,8 +91,10 @@ async fn a_founder_heals_from_an_image_that_knows_no_other_node() {
 #[ignore = "deep tier"]
 async fn healing_resumes_after_a_crash_at_each_step_and_the_old_log_is_never_used_again() {
     let cluster = Cluster::builder().data_groups(1).set("disk.max_rebuilds", 10).start().await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(3)));
-    let (log, volume) = (node.data_dir().join("raftlog"), cluster.dir().join("volume"));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(3));
+    let log = node.data_dir().join("raftlog");
+    let volume = cluster.dir().join("volume");
     let unmount = async || {
         node.kill().unwrap();
         fs::rename(&log, &volume).unwrap();
@@ -126,8 +130,10 @@ async fn healing_resumes_after_a_crash_at_each_step_and_the_old_log_is_never_use
 #[ignore = "deep tier"]
 async fn a_running_node_resumes_with_a_log_that_was_moved_but_distrusts_a_deleted_one() {
     let cluster = recovery::layout([&[1, 2, 3], &[3], &[1, 2, 3]]).start().await.unwrap();
-    let (client, node) = (cluster.client().await.unwrap(), cluster.node(NodeId(3)));
-    let (log, away) = (node.data_dir().join("raftlog"), cluster.dir().join("away"));
+    let client = cluster.client().await.unwrap();
+    let node = cluster.node(NodeId(3));
+    let log = node.data_dir().join("raftlog");
+    let away = cluster.dir().join("away");
     client.put("k", "only copy").await.unwrap();
     fs::rename(&log, &away).unwrap();
     node.wait_log("waiting to rejoin", TIMEOUT).await.unwrap();
@@ -145,7 +151,8 @@ async fn a_running_node_resumes_with_a_log_that_was_moved_but_distrusts_a_delete
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_the_disk_does_not_know_is_never_opened() {
     let cluster = recovery::layout([&[1, 2, 3], &[1, 2, 3], &[1, 2]]).start().await.unwrap();
-    let (client, node) = (cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT), cluster.node(NodeId(3)));
+    let client = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    let node = cluster.node(NodeId(3));
     node.terminate(TIMEOUT).await.unwrap();
     client.add_replica(GroupId(3), node.id(), "test").await.unwrap();
     fs::write(node.data_dir().join("REVERTED"), "restored").unwrap();
@@ -166,7 +173,8 @@ async fn a_replica_that_the_disk_does_not_know_is_never_opened() {
 #[ignore = "deep tier"]
 async fn a_node_that_a_group_needs_changes_nothing_and_can_be_recovered() {
     let cluster = recovery::layout([&[1, 2, 3], &[3], &[1, 2, 3]]).start().await.unwrap();
-    let (client, node) = (cluster.client().await.unwrap(), cluster.node(NodeId(3)));
+    let client = cluster.client().await.unwrap();
+    let node = cluster.node(NodeId(3));
     client.put("k", "only copy").await.unwrap();
     fs::rename(node.data_dir().join("raftlog"), cluster.dir().join("deleted")).unwrap();
     node.wait_log("group 2 has no majority without this node", TIMEOUT).await.unwrap();

@@ -40,7 +40,8 @@ impl World {
         require(self.left.retries)?;
         let mut side = self.writable(map)?;
         if side == PRIMARY && self.retries_commit && model.has(Safeguard::OldCommitsPinned) {
-            (side, settles) = (FALLBACK, true);
+            side = FALLBACK;
+            settles = true;
         } else if side == PRIMARY && !self.retries_commit && model.has(Safeguard::RetriesLookBack) {
             require(self.sides[FALLBACK].admits(map) && !self.sides[FALLBACK].has_record)?;
         }

@@ -141,7 +141,8 @@ impl World {
     }
 
     fn advance_move(&mut self, side: usize) -> Option<()> {
-        let (state, range) = (self.state(), &mut self.sides[side]);
+        let state = self.state();
+        let range = &mut self.sides[side];
         range.moving = match range.moving {
             None => spend(&mut self.left.moves).map(|()| Some(Move::Tracking(range.rows)))?,
             Some(Move::Tracking(copy)) => range.lock.is_none().then_some(Some(Move::Sealed(copy)))?,
@@ -150,7 +151,8 @@ impl World {
                 Some(Move::HandedOver(copy, self.maps.len() - 1))
             }
             Some(Move::HandedOver(copy, version)) => {
-                (range.rows, range.acquired_version) = (copy, version);
+                range.rows = copy;
+                range.acquired_version = version;
                 None
             }
         };

@@ -230,7 +230,8 @@ impl BlindModel {
 
     /// Validates the reads that the transaction has not locked. Returns `None` while it waits.
     fn refresh(&self, world: &mut World, txn: usize) -> Option<()> {
-        let (this, commit_ts) = (self.txns[txn], world.coordinators[txn].commit_ts?);
+        let this = self.txns[txn];
+        let commit_ts = world.coordinators[txn].commit_ts?;
         for key in this.reads.iter().copied().filter(|read| this.writes().all(|key| key != *read)) {
             let lock = world.store.lock(key).map(|lock| lock.info(name(key)));
             if lock.as_ref().is_some_and(|lock| world.waits_for(txn, lock)) {
@@ -245,8 +246,10 @@ impl BlindModel {
     }
 
     fn decide(&self, world: &mut World, txn: usize) -> Option<()> {
-        let (holder, at) = (world.holder(txn), world.coordinators[txn].commit_ts?);
-        let (attempt, commit_ts) = (holder.txn_ref().attempt, Timestamp::from_raw(at));
+        let holder = world.holder(txn);
+        let at = world.coordinators[txn].commit_ts?;
+        let attempt = holder.txn_ref().attempt;
+        let commit_ts = Timestamp::from_raw(at);
         let state = TxnState::Committed { attempt, commit_ts, fingerprint: 0, remote: Vec::new() };
         let is_committed = world.store.record(holder, state);
         if is_committed {
@@ -263,7 +266,8 @@ impl BlindModel {
             world.coordinators.iter().enumerate().take(self.txns.len()).filter(|(_, one)| one.end.is_none())
         {
             let [primary, secondary] = one.prepared;
-            let (is_prepared, is_timed) = (primary && secondary, one.commit_ts.is_some());
+            let is_prepared = primary && secondary;
+            let is_timed = one.commit_ts.is_some();
             steps.extend((!primary).then_some(Step::Prepare(txn, 0)));
             steps.extend((!secondary && (primary || one.retries == 0)).then_some(Step::Prepare(txn, 1)));
             let may_be_timed = is_prepared || !guards::on(Guard::TxnTimestampAfterPrepares);

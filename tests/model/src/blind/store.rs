@@ -90,7 +90,8 @@ impl Store {
         if self.is_collected {
             return Err(Refusal::TxnTooOld { start_ts, oldest: start_ts });
         }
-        let (is_repeated, mut to_lock) = (blind::is_repeated(prepare, self.lock(key_of(first)).as_ref()), Vec::new());
+        let is_repeated = blind::is_repeated(prepare, self.lock(key_of(first)).as_ref());
+        let mut to_lock = Vec::new();
         for (index, name) in prepare.mutations.iter().map(|mutation| &mutation.key).enumerate() {
             let key = key_of(name);
             let status = gate::check_lock(name, self.lock(key).as_ref(), Requester { txn, fingerprint, supersedes })?;
@@ -123,7 +124,8 @@ impl Store {
     /// Writes the markers of a resolution that began at `first` and removed `held` from `key`.
     pub fn mark(&mut self, first: Key, key: Key, (held, verdict): (Held, Verdict)) {
         let commit_ts = if let Verdict::Committed { commit_ts } = verdict { Some(commit_ts) } else { None };
-        let (start_ts, attempt) = (held.holder.start_ts(), held.holder.txn_ref().attempt);
+        let start_ts = held.holder.start_ts();
+        let attempt = held.holder.txn_ref().attempt;
         let marker = TxnMarker { start_ts, attempt, commit_ts, fingerprint: None };
         for key in [first].into_iter().chain(held.leaves_marker.then_some(key)) {
             let stored = &mut self.rows[key].markers[held.holder.txn];

@@ -147,7 +147,8 @@ impl CallersModel {
                 models.extend(
                     [same, changed, reversed].map(|writes| Self { commits: [first, commit(IDS[0], attempt, writes)] }),
                 );
-                let (second, early) = (commit(IDS[0], attempt, changed), |commit| Commit { start_ts: EARLY, ..commit });
+                let second = commit(IDS[0], attempt, changed);
+                let early = |commit| Commit { start_ts: EARLY, ..commit };
                 models.extend([[early(first), second], [first, early(second)]].map(|commits| Self { commits }));
             }
         }

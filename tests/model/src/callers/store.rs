@@ -29,7 +29,9 @@ pub(super) fn key_of(bytes: &[u8]) -> Key {
 impl Store {
     fn lock(&self, key: Key) -> Option<Lock> {
         let holder = self.locks.get(key)?;
-        let (txn, primary, fingerprint) = (holder.txn, holder.primary().into(), holder.fingerprint);
+        let txn = holder.txn;
+        let primary = holder.primary().into();
+        let fingerprint = holder.fingerprint;
         Some(Lock {
             txn,
             primary,
@@ -43,7 +45,8 @@ impl Store {
 
     pub fn rows(&self, key: Key, id: TxnId) -> TxnRows {
         let (record, kept_until) = self.records.get(&(key, id)).cloned().unzip();
-        let (kept_until, marker) = (kept_until.unwrap_or_default(), self.markers.get(&(key, id)).cloned());
+        let kept_until = kept_until.unwrap_or_default();
+        let marker = self.markers.get(&(key, id)).cloned();
         TxnRows { key: key.into(), record, kept_until, lock: self.lock(key).filter(|lock| lock.txn.id == id), marker }
     }
 
@@ -85,7 +88,8 @@ impl Store {
     /// Returns `None` unless it takes the lock.
     pub fn prepare(&mut self, key: Key, commit: Commit) -> Option<()> {
         let Commit { txn, fingerprint, .. } = commit;
-        let (is_primary, supersedes) = (key == commit.primary(), commit.is_retry());
+        let is_primary = key == commit.primary();
+        let supersedes = commit.is_retry();
         let marker = self.markers.get(&(key, txn.id)).filter(|_| commit.starts_at(key));
         let stops = |marker: &Marker| {
             marker.check_prepare(&key.into(), txn.attempt, &commit.primary().into(), fingerprint) != Ok(None)
@@ -103,7 +107,9 @@ impl Store {
 
     /// Returns `None` unless it commits.
     pub fn decide(&mut self, commit: Commit) -> Option<()> {
-        let (key, attempt, fingerprint) = (commit.primary(), commit.txn.attempt, commit.fingerprint);
+        let key = commit.primary();
+        let attempt = commit.txn.attempt;
+        let fingerprint = commit.fingerprint;
         (self.may_commit(&commit) && self.locks.get(key) == Some(&commit)).then(|| {
             self.locks.remove(key);
             self.written.insert((key, attempt));
@@ -117,7 +123,8 @@ impl Store {
     }
 
     pub fn resolve(&mut self, key: Key, commit: Commit, is_committed: bool) {
-        let (TxnRef { id, attempt }, mut fingerprint) = (commit.txn, None);
+        let TxnRef { id, attempt } = commit.txn;
+        let mut fingerprint = None;
         if self.lock(key).is_some_and(|lock| gate::is_holder(&lock, commit.txn)) {
             fingerprint = self.locks.remove(key).map(|holder| holder.fingerprint);
             self.written.extend(is_committed.then_some((key, attempt)));

@@ -86,9 +86,12 @@ fn range() -> Interval {
 impl World {
     fn advance(&mut self, path: &[usize], step: Step) {
         let done = self.steps / STEPS.len();
-        let (job, from, to) = (JobId(done as u64 + 1), path[done], path[done + 1]);
+        let job = JobId(done as u64 + 1);
+        let from = path[done];
+        let to = path[done + 1];
         self.steps += 1;
-        let (now, interval) = (Timestamp::from_raw(self.steps as u64), range());
+        let now = Timestamp::from_raw(self.steps as u64);
+        let interval = range();
         match step {
             Step::Fence => self.groups[from].update(|group| {
                 group.apply(job, MoveStep::ArmMigration { interval, target: id(to) });
@@ -96,7 +99,8 @@ impl World {
                 group.apply(job, MoveStep::ArmReadFence);
             }),
             Step::Copy => {
-                let (source, value) = (id(from), self.groups[from].value);
+                let source = id(from);
+                let value = self.groups[from].value;
                 let prepare = match to {
                     0 => MoveStep::PrepareMerge { interval, shard: FIRST_SHARD, source },
                     _ => MoveStep::PrepareImport { interval, shard: ShardId(job.0 + 1), source },
@@ -120,7 +124,8 @@ impl World {
             }
             Step::ActivateAndPut => self.groups[to].update(|group| {
                 group.apply(job, MoveStep::Activate(self.handovers[done].2.clone()));
-                (group.value, self.acknowledged) = (Some(now), Some(now));
+                group.value = Some(now);
+                self.acknowledged = Some(now);
             }),
             Step::Release => {
                 let version = self.handovers[done].2.acquired_version;
@@ -202,7 +207,8 @@ impl Model for RecoveryModel {
     fn next_state(&self, world: &World, action: Action) -> Option<World> {
         let mut next = world.clone();
         let mut require = |group: &mut Shared<Group>| {
-            (next.version.0, next.has_required) = (next.version.0 + 1, true);
+            next.version.0 += 1;
+            next.has_required = true;
             group.update(|group| group.require(next.version)).then_some(())
         };
         match action {

@@ -55,14 +55,19 @@ fn tracking() -> Tracking {
 
 /// Exports a whole interval, one row at a time.
 fn all_of(mut chunk: impl FnMut(RowKind, &Bytes) -> (Vec<RawRow>, Bytes, bool)) -> Vec<RawRow> {
-    let (mut all, mut cursor, mut kind) = (Vec::new(), Bytes::new(), RowKind::Version);
+    let mut all = Vec::new();
+    let mut cursor = Bytes::new();
+    let mut kind = RowKind::Version;
     loop {
         let (rows, next, done) = chunk(kind, &cursor);
         assert!(rows.len() <= 1, "a chunk ends after the first row: {rows:?}");
         all.extend(rows);
         match (done, kind) {
             (false, _) => cursor = next,
-            (true, RowKind::Version) => (kind, cursor) = (RowKind::Record, Bytes::new()),
+            (true, RowKind::Version) => {
+                kind = RowKind::Record;
+                cursor = Bytes::new();
+            }
             (true, RowKind::Record) => return all,
         }
     }
@@ -72,12 +77,14 @@ fn all_of(mut chunk: impl FnMut(RowKind, &Bytes) -> (Vec<RawRow>, Bytes, bool)) 
 fn write(batch: &mut Batch<'_>, rows: &mut Rows, write: &Write) {
     match write {
         Write::Version { key, at, value } => {
-            let (key, at) = (Bytes::from_static(KEYS[*key].as_bytes()), Timestamp::from_raw(*at));
+            let key = Bytes::from_static(KEYS[*key].as_bytes());
+            let at = Timestamp::from_raw(*at);
             batch.put_version(SHARD, &LogicalKey::plain(key.clone()), at, value).unwrap();
             rows.put_version(SHARD, &key, at, value);
         }
         Write::Marker { key, attempt } => {
-            let (key, id) = (Bytes::from_static(KEYS[*key].as_bytes()), TxnId([1; 16]));
+            let key = Bytes::from_static(KEYS[*key].as_bytes());
+            let id = TxnId([1; 16]);
             let attempt = Attempt { number: *attempt, coordinator: 1 };
             let marker = TxnMarker { start_ts: Timestamp::ZERO, attempt, commit_ts: None, fingerprint: None };
             batch.put_record(SHARD, &key, RecordKind::TxnMarker, &id.0, marker.encode()).unwrap();
@@ -139,7 +146,8 @@ fn compare(store: &Arc<GroupStore>, rows: &Rows, shard: ShardId, safe_point: Tim
         assert_eq!(is_locked, oldest.is_some(), "{interval}");
     }
     for (key, at) in KEYS.iter().flat_map(|key| (safe_point.raw()..13).map(move |at| (key, at))) {
-        let (key, at) = (Bytes::from_static(key.as_bytes()), Timestamp::from_raw(at));
+        let key = Bytes::from_static(key.as_bytes());
+        let at = Timestamp::from_raw(at);
         let live = |version: Option<(Timestamp, Stored)>| version.filter(|(_, value)| *value != Stored::Tombstone);
         let stored = snapshot.visible(shard, &LogicalKey::plain(key.clone()), at).unwrap();
         assert_eq!(live(stored), live(rows.visible(shard, &key, at)), "{key:?} as of {at:?}");

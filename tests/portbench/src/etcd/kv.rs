@@ -80,7 +80,8 @@ pub async fn get(mut worker: Worker) -> Result<Worker> {
 
 /// Each key has one writer, which knows its revision as Kubernetes does from its cache.
 pub async fn update(load: &Arc<Load>) -> Result<Value> {
-    let (mut rows, mut more) = (Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut more = true;
     let mut request = pb::RangeRequest { keys_only: true, limit: 10_000, ..list(DIRECTORY) };
     while more {
         let page = load.node(0).call(request.clone()).await?;
@@ -96,7 +97,8 @@ async fn update_rows(mut rows: Vec<pb::KeyValue>, mut worker: Worker) -> Result<
     while worker.has_time() {
         let index = rand::random_range(0..rows.len());
         let pb::KeyValue { key, mod_revision, .. } = &mut rows[index];
-        let (target, target_union) = (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(*mod_revision)));
+        let target = CompareTarget::Mod.into();
+        let target_union = Some(TargetUnion::ModRevision(*mod_revision));
         let request = pb::TxnRequest {
             compare: vec![pb::Compare { key: key.clone(), target, target_union, ..Default::default() }],
             success: vec![worker.load.put(key.clone()).into()],
@@ -115,7 +117,8 @@ pub async fn pages(mut worker: Worker) -> Result<Worker> {
         // A live cluster's lists each start at a new revision, for which no count is cached.
         worker.load.node(worker.client).call(worker.load.put(worker.random_key())).await?;
         let mut request = pb::RangeRequest { limit: PAGE_ROWS, ..list(DIRECTORY) };
-        let (mut left, mut more) = (worker.load.options.keys.cast_signed(), true);
+        let mut left = worker.load.options.keys.cast_signed();
+        let mut more = true;
         while more {
             let page = worker.timed(request.clone()).await?;
             let found = (page.kvs.len() as i64, page.count, page.more);

@@ -24,7 +24,9 @@ const TTL: Duration = Duration::from_secs(TTL_SECONDS as u64);
 const SEND_INTERVAL: Duration = Duration::from_millis(500);
 
 pub async fn measure(load: &Arc<Load>) -> Result<Value> {
-    let (mut streams, mut queues, renewals) = (JoinSet::new(), Vec::new(), Arc::new(AtomicU64::new(0)));
+    let mut streams = JoinSet::new();
+    let mut queues = Vec::new();
+    let renewals = Arc::new(AtomicU64::new(0));
     for client in 0..load.nodes.len() as u64 {
         let (queue, granted) = unbounded();
         streams.spawn(keep_alive(load.node(client).clone(), granted, Arc::clone(&renewals)));
@@ -52,7 +54,8 @@ async fn grant(load: Arc<Load>, client: u64, queue: UnboundedSender<i64>) -> Res
 }
 
 async fn keep_alive(node: Client, mut granted: UnboundedReceiver<i64>, renewals: Arc<AtomicU64>) -> Result<()> {
-    let ((sender, ids), mut answered) = (unbounded(), HashMap::new());
+    let (sender, ids) = unbounded();
+    let mut answered = HashMap::new();
     // etcd sends its response headers only after a request.
     let Some(first) = granted.next().await else { return Ok(()) };
     answered.insert(first, Instant::now());
@@ -62,7 +65,8 @@ async fn keep_alive(node: Client, mut granted: UnboundedReceiver<i64>, renewals:
         yield_now().await;
         pb::LeaseKeepAliveRequest { id }
     });
-    let (mut responses, mut ticks) = (node.stream(requests).await?, interval(SEND_INTERVAL));
+    let mut responses = node.stream(requests).await?;
+    let mut ticks = interval(SEND_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -100,7 +100,8 @@ fn list(directory: &str) -> pb::RangeRequest {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let (options, mut nodes) = (Options::parse(), Vec::new());
+    let options = Options::parse();
+    let mut nodes = Vec::new();
     let duration = Duration::try_from_secs_f64(options.seconds).context("invalid --seconds")?;
     for address in &options.endpoints {
         let channel = Endpoint::from_shared(format!("http://{address}"))?.timeout(TIMEOUT).connect().await;

@@ -37,11 +37,13 @@ async fn open_accounts(load: Arc<Load>, client: u64) -> Result<()> {
 
 /// Returns the latency of each transfer, including its retries.
 async fn run(load: Arc<Load>, client: u64, began: Instant) -> Result<Vec<Duration>> {
-    let (accounts, mut latencies) = (load.options.keys, Vec::new());
+    let accounts = load.options.keys;
+    let mut latencies = Vec::new();
     while latencies.is_empty() || began.elapsed() < load.duration {
         let from = rand::random_range(0..accounts);
         let to = (from + rand::random_range(1..accounts)) % accounts;
-        let (amount, sent) = (rand::random_range(1..=MAX_AMOUNT), Instant::now());
+        let amount = rand::random_range(1..=MAX_AMOUNT);
+        let sent = Instant::now();
         transfer(load.node(client), [(from, -amount), (to, amount)]).await?;
         latencies.push(sent.elapsed());
     }
@@ -59,8 +61,8 @@ async fn transfer(node: &Client, changes: [(u64, i64); 2]) -> Result<()> {
             let Some(Response::ResponseRange(mut found)) = result.response else { bail!("a read has no result") };
             let account = found.kvs.pop().context("an account is missing")?;
             request.success.push(put_balance(number, balance(&account)? + amount).into());
-            let (target, target_union) =
-                (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(account.mod_revision)));
+            let target = CompareTarget::Mod.into();
+            let target_union = Some(TargetUnion::ModRevision(account.mod_revision));
             request.compare.push(pb::Compare { key: account.key, target, target_union, ..Default::default() });
         }
         response = node.call(request).await?;

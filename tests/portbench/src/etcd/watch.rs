@@ -22,7 +22,8 @@ pub async fn measure(load: &Arc<Load>) -> Result<Value> {
     ensure!(options.clients <= options.keys, "each stream needs a watcher; lower --clients");
     let puts = (options.seconds * f64::from(options.rate)).round() as u32;
     let streams = load.each_client(|load, client| open(load, client, puts.into())).await?;
-    let (began, interval) = (Instant::now(), Duration::from_secs(1) / options.rate);
+    let began = Instant::now();
+    let interval = Duration::from_secs(1) / options.rate;
     let due = move |number: u32| began + interval * number;
     let readers = streams.into_iter().map(|(responses, events)| receive(responses, events, due)).collect();
     let mut writers = JoinSet::new();

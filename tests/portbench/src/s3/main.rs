@@ -78,7 +78,8 @@ struct Worker {
 
 impl Worker {
     async fn run(mut self, number: u64, deadline: Instant) -> Result<Vec<Duration>> {
-        let (Options { workload, keys, clients, .. }, mut latencies) = (&*Arc::clone(&self.options), Vec::new());
+        let Options { workload, keys, clients, .. } = &*Arc::clone(&self.options);
+        let mut latencies = Vec::new();
         let mut share = (number..*keys).step_by(*clients as usize);
         let mut next = || match workload {
             Workload::Fill => share.next(),
@@ -94,7 +95,8 @@ impl Worker {
     }
 
     async fn step(&mut self, object: u64) -> Result<()> {
-        let (path, start) = (format!("/{}/{object:012}", self.options.bucket), object as usize * STRIDE % OFFSETS);
+        let path = format!("/{}/{object:012}", self.options.bucket);
+        let start = object as usize * STRIDE % OFFSETS;
         let content = self.sequence.slice(start..start + self.options.value_bytes);
         match self.options.workload {
             Workload::Fill => self.put(&path, content).await,
@@ -148,7 +150,8 @@ async fn main() -> Result<()> {
     let duration = Duration::try_from_secs_f64(options.seconds).context("invalid --seconds")?;
     let mut sequence = vec![0; OFFSETS + options.value_bytes];
     StdRng::seed_from_u64(0).fill_bytes(&mut sequence);
-    let (sequence, mut workers) = (Bytes::from(sequence), Vec::new());
+    let sequence = Bytes::from(sequence);
+    let mut workers = Vec::new();
     for address in options.endpoints.iter().cycle().take(options.clients as usize) {
         let client = timeout(TIMEOUT, prepare(address, &options)).await.context("a node does not answer")??;
         workers.push(Worker { options: Arc::clone(&options), client, sequence: sequence.clone() });

@@ -96,7 +96,8 @@ impl Worker {
             let began = now();
             let Ok(groups) = self.client.groups().await else { continue };
             let group = &groups[self.random.random_range(0..groups.len())];
-            let (id, nodes) = (GroupId(group.group_id), group.replicas.iter().map(|replica| NodeId(replica.node_id)));
+            let id = GroupId(group.group_id);
+            let nodes = group.replicas.iter().map(|replica| NodeId(replica.node_id));
             let members: Vec<NodeId> = nodes.collect();
             let stable = group.replicas.iter().all(|replica| replica.state() == ReplicaState::Active && replica.votes);
             let summary = if members.len() > REPLICAS && stable {

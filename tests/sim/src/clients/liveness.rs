@@ -36,7 +36,8 @@ impl Worker {
     pub(super) async fn sample(&mut self, episode: &Episode, node: NodeId, group: GroupId, prefix: &str) -> Result<()> {
         tokio::time::sleep(episode.idle().end.saturating_sub(now())).await;
         let builder = Client::builder().endpoints([format!("{}:{PORT}", name(node))]).only_these_endpoints();
-        let (client, key) = (builder.deadline(DEADLINE).connect().await?, format!("{prefix}-{node}"));
+        let client = builder.deadline(DEADLINE).connect().await?;
+        let key = format!("{prefix}-{node}");
         while now() < episode.must_serve().end {
             let began = now();
             let served = async {

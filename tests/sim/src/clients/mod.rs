@@ -122,7 +122,8 @@ fn worker(
     name: String,
     work: impl AsyncFnOnce(&mut Worker) -> Result<()> + 'static,
 ) -> (String, futures::future::LocalBoxFuture<'static, Result<()>>) {
-    let (shared, own) = (shared.clone(), name.clone());
+    let shared = shared.clone();
+    let own = name.clone();
     let work = async move {
         let mut worker = Worker::start(shared.clone(), own).await?;
         work(&mut worker).await?;

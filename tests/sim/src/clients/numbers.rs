@@ -53,7 +53,8 @@ impl Worker {
             let at = self.random.random_range(0..keys.len());
             let (key, last) = &mut keys[at];
             *last += 1;
-            let (key, number) = (key.clone(), *last);
+            let key = key.clone();
+            let number = *last;
             self.record(now(), EventKind::WriteStarted { key: key.clone(), number });
             let began = now();
             let outcome = self.put(&key, number).await;
@@ -129,7 +130,8 @@ impl Worker {
                     let request = keys.iter().map(|key| key.clone().into()).collect();
                     // The read is rejected if the snapshot is too old.
                     if let Ok(found) = self.client.batch_get(request, Some(*at)).await {
-                        let (first, again) = (first.clone(), numbers(found)?);
+                        let first = first.clone();
+                        let again = numbers(found)?;
                         self.record(began, EventKind::ReadAgain { at: *at, keys: keys.clone(), first, again });
                     }
                 }

@@ -91,7 +91,8 @@ mod tests {
     use super::*;
 
     fn event(began: u64, ended: u64, kind: EventKind) -> Event {
-        let (began, ended) = (Duration::from_millis(began), Duration::from_millis(ended));
+        let began = Duration::from_millis(began);
+        let ended = Duration::from_millis(ended);
         Event { client: "c".to_owned(), began, ended, kind }
     }
 
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn a_read_sees_earlier_acknowledged_and_observed_writes() {
         let done = || Outcome::Done(Timestamp::from_raw(1));
-        let (never, unknown) = (|| Outcome::Never(String::new()), || Outcome::Unknown(String::new()));
+        let never = || Outcome::Never(String::new());
+        let unknown = || Outcome::Unknown(String::new());
         let table: [(&str, Vec<Event>, bool); 10] = [
             ("acknowledged", vec![writes(1, 1), wrote(2, 1, done()), read(3, 4, 1)], true),
             ("lost", vec![writes(1, 1), wrote(2, 1, done()), read(3, 4, 0)], false),

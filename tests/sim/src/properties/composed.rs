@@ -46,7 +46,8 @@ impl Property for Composed {
         }
         for (group, (_, state)) in &self.newest.0 {
             for owned in &state.owned {
-                let (interval, since) = (&owned.interval, owned.acquired_version);
+                let interval = &owned.interval;
+                let since = owned.acquired_version;
                 if self.routes_to(since, interval, *group) == Some(false) {
                     return Err(format!(
                         "group {group} owns {interval} since version {since}, which routes it to another group"

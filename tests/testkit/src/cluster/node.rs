@@ -467,7 +467,8 @@ impl Node {
     /// # Errors
     /// If `timeout` expires.
     pub async fn wait_log(&self, part: &str, timeout: Duration) -> Result<(), ClusterError> {
-        let (what, since) = (format!("{part:?} in the log of node {}", self.id), self.lock().log_before);
+        let what = format!("{part:?} in the log of node {}", self.id);
+        let since = self.lock().log_before;
         let logged = async || self.log()[since..].contains(part).then_some(()).ok_or("not yet");
         Ok(wait_until(&what, timeout, logged).await?)
     }

@@ -67,7 +67,8 @@ impl Churn {
     pub fn start_paced(self, keys: &[impl AsRef<[u8]>], rest: Duration) -> Churning {
         assert!(!keys.is_empty(), "a round needs a key");
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key.as_ref())).collect();
-        let ((counter, moves), cancel) = (watch::channel(0), CancellationToken::new());
+        let (counter, moves) = watch::channel(0);
+        let cancel = CancellationToken::new();
         let _cancel = cancel.clone().drop_guard();
         // The compiler cannot prove that the futures of async closures are `Send`, so they get their own thread.
         let task = tokio::task::spawn_blocking(move || {

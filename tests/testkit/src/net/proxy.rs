@@ -122,7 +122,8 @@ async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Sh
     loop {
         while connections.try_join_next().is_some() {}
         let Ok((stream, peer)) = listener.accept().await else { continue };
-        let (target, shared) = (target.clone(), Arc::clone(&shared));
+        let target = target.clone();
+        let shared = Arc::clone(&shared);
         connections.spawn(async move {
             let Ok(to) = stream.local_addr() else { return };
             let nodes = shared.pids.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
@@ -137,7 +138,8 @@ async fn accept(node: u64, listener: TcpListener, target: String, shared: Arc<Sh
             // If the node is down, dropping the stream closes the caller's connection.
             let Ok(inner) = TcpStream::connect(&target).await else { return };
             let _ = (stream.set_nodelay(true), inner.set_nodelay(true));
-            let ((outer_read, outer_write), (inner_read, inner_write)) = (stream.into_split(), inner.into_split());
+            let (outer_read, outer_write) = stream.into_split();
+            let (inner_read, inner_write) = inner.into_split();
             let inward = std::pin::pin!(pump(outer_read, inner_write, from, Some(node), &shared));
             let outward = std::pin::pin!(pump(inner_read, outer_write, Some(node), from, &shared));
             let mut firewalled = shared.firewalled.subscribe();

@@ -59,7 +59,8 @@ const TEXT_LEN: usize = 512;
 /// If there is no C compiler.
 pub fn build(dir: &Path) -> Result<PathBuf> {
     std::fs::create_dir_all(dir)?;
-    let (source, library) = (dir.join("preload.c"), dir.join("preload.so"));
+    let source = dir.join("preload.c");
+    let library = dir.join("preload.so");
     std::fs::write(&source, SOURCE).with_context(|| source.display().to_string())?;
     compile(&source, &library, &["-shared", "-fPIC", "-O2", "-Wall", "-Wextra", "-Werror", "-ldl", "-lpthread"])?;
     Ok(library)
@@ -356,7 +357,8 @@ impl ControlPage {
     /// # Errors
     /// If the page cannot be written.
     pub fn suspended(&self, time: Duration) -> Result<()> {
-        let (now, [before]) = (monotonic(), self.get::<1>(SUSPENDED_NS)?);
+        let now = monotonic();
+        let [before] = self.get::<1>(SUSPENDED_NS)?;
         self.put(SUSPENDED_NS, &[before + nanos(time)])?;
         self.omit(Clock::Monotonic, now, time)
     }
@@ -622,11 +624,14 @@ mod tests {
             assert!(!rig.control.has_seen(Clock::Day).unwrap());
             let changed = real_ms();
             std::thread::sleep(AHEAD * 5);
-            let (from, seen, to) = (real_ms(), rig.probe("data/a", &["day", "clock"]), real_ms());
+            let from = real_ms();
+            let seen = rig.probe("data/a", &["day", "clock"]);
+            let to = real_ms();
             assert!(rig.control.has_seen(Clock::Day).unwrap());
             // At double speed, the clock gains one millisecond per real millisecond.
             let gained = |passed: i64| passed * i64::try_from(rate / NORMAL_RATE - 1).unwrap();
-            let (least, most) = (from + ahead_ms + gained(from - changed - 25), to + ahead_ms + gained(to - changed));
+            let least = from + ahead_ms + gained(from - changed - 25);
+            let most = to + ahead_ms + gained(to - changed);
             assert!(seen[..2].iter().all(|shown| (least - 1..=most).contains(shown)), "{seen:?} in {least}..={most}");
             assert!((least - 1_000..=most).contains(&seen[2]), "{seen:?}");
             assert!((199..=to - from + 2).contains(&seen[3]), "{seen:?} in {} ms", to - from);

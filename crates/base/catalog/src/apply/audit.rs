@@ -22,8 +22,10 @@ impl Evaluator<'_> {
         let mut reported = self.contents.audit.iter().rev().filter(|old| Audit::is_reported(&old.action));
         let displaced = reported.nth(plan.meta.settings.audit_log.div_ceil(2) as usize - 1);
         plan.rows.extend(displaced.map(|old| CatalogChange::Delete(RowKey::Audit(old.seq))));
-        let (seq, actor) = (plan.meta.next_audit, self.actor.to_owned());
-        (plan.meta.next_audit, plan.visible) = (seq + 1, false);
+        let seq = plan.meta.next_audit;
+        let actor = self.actor.to_owned();
+        plan.meta.next_audit = seq + 1;
+        plan.visible = false;
         plan.put(CatalogRow::Audit(AuditEvent { seq, at: self.now, actor, action, subject, details }.into())).decided()
     }
 }

@@ -7,7 +7,9 @@ pub(super) const MAX_REPOSITORIES: usize = 128;
 
 impl Evaluator<'_> {
     pub(super) fn record_backup(&self, new: &LastBackup) -> Result<Plan, CatalogRefusal> {
-        let (backups, mut new, mut rows) = (&self.contents.holds.backups, new.clone(), Vec::new());
+        let backups = &self.contents.holds.backups;
+        let mut new = new.clone();
+        let mut rows = Vec::new();
         match backups.get(&new.repository) {
             Some(old) if old.at > new.at => return Ok(self.backups_plan(rows, None)),
             // A backup of a few keys must not hide that those of the others have stopped.
@@ -40,7 +42,8 @@ impl Evaluator<'_> {
 
     pub(super) fn retire_repository(&self, label: &str) -> Plan {
         let Some(last) = self.contents.holds.backups.get(label) else { return self.backups_plan(Vec::new(), None) };
-        let (subject, details) = (format!("repository {label}"), format!("its last backup was {}", last.id));
+        let subject = format!("repository {label}");
+        let details = format!("its last backup was {}", last.id);
         let note = AuditNote { action: "retire-repository", subject, details };
         self.backups_plan(vec![CatalogChange::Delete(RowKey::LastBackup(label.to_owned()))], Some(note))
     }

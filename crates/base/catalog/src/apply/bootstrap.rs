@@ -63,7 +63,8 @@ impl Bootstrap {
             if route.state != RouteState::Active {
                 return Err(format!("route {} is not active", route.id));
             }
-            let (id, bytes) = (route.id, route.interval.start().len());
+            let id = route.id;
+            let bytes = route.interval.start().len();
             if bytes > limit {
                 return Err(format!("route {id} starts at a key of {bytes} bytes; at most {limit} are allowed"));
             }
@@ -104,7 +105,8 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
     let routes = bootstrap.map().expect("the bootstrap was checked");
     let mut rows: Vec<CatalogRow> = routes.routes().cloned().map(CatalogRow::Route).collect();
     rows.extend(bootstrap.nodes.iter().map(|(&id, node)| {
-        let (address, admin_address) = (node.address.clone(), node.admin_address.clone());
+        let address = node.address.clone();
+        let admin_address = node.admin_address.clone();
         CatalogRow::Node(NodeEntry { id, address, admin_address, draining: false, presence: None })
     }));
     let groups = bootstrap.groups.iter().map(|(&id, voters)| GroupDescriptor::new(id, voters));
@@ -125,7 +127,8 @@ pub(super) fn create(bootstrap: &Bootstrap, now: PhysicalMs) -> Plan {
 /// Plans the creation of a cluster that manages itself. Older builds cannot read its log, so it starts at `version`.
 pub(super) fn found(bootstrap: &Bootstrap, version: Version, now: PhysicalMs) -> Plan {
     let mut plan = create(bootstrap, now);
-    (plan.meta.cluster_version, plan.meta.high_water) = (Some(version), version);
+    plan.meta.cluster_version = Some(version);
+    plan.meta.high_water = version;
     plan.put(CatalogRow::Policy(Policy::default().with(PolicySetting::Mode, BalanceMode::Full as u64)))
 }
 

@@ -38,7 +38,8 @@ impl Contents {
     /// The lowest version among recently seen nodes, provided that the live nodes are a majority of the registered
     /// nodes and have all served for the stabilization time.
     fn stable_version(&self) -> Option<Version> {
-        let (now, settle_ms) = (self.meta.clock, self.meta.settings.settle_ms);
+        let now = self.meta.clock;
+        let settle_ms = self.meta.settings.settle_ms;
         let is_stable = |since: drover_types::PhysicalMs| since.saturating_add_ms(settle_ms) <= now;
         if !self.live(now).all(|(_, presence)| presence.serving_since.is_some_and(is_stable)) {
             return None;

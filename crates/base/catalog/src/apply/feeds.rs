@@ -28,7 +28,8 @@ impl Evaluator<'_> {
     }
 
     fn create_feed(&self, new: &Feed) -> Result<Vec<CatalogChange>, CatalogRefusal> {
-        let (feeds, owner) = (&self.contents.holds.feeds, &new.name.owner);
+        let feeds = &self.contents.holds.feeds;
+        let owner = &new.name.owner;
         if !owner.is_empty() && feeds.keys().filter(|name| name.owner == *owner).count() >= MAX_FEEDS_PER_USER {
             return refuse(format!("user {owner} has {MAX_FEEDS_PER_USER} feeds, which is the limit; drop one first"));
         }
@@ -51,7 +52,8 @@ impl Evaluator<'_> {
     }
 
     fn inherit_feeds(&self, names: &[FeedName]) -> Result<Vec<CatalogChange>, CatalogRefusal> {
-        let (feeds, names) = (&self.contents.holds.feeds, BTreeSet::from_iter(names));
+        let feeds = &self.contents.holds.feeds;
+        let names = BTreeSet::from_iter(names);
         let is_standby = self.contents.keyspaces.standby().is_some();
         let dropped = Vec::from_iter(feeds.keys().filter(|name| is_standby && !names.contains(name)).map(delete));
         let added = Vec::from_iter(names.into_iter().filter(|name| !feeds.contains_key(name)).map(|name| {

@@ -148,7 +148,8 @@ pub(super) fn check_idle(descriptor: &GroupDescriptor) -> Result<(), CatalogRefu
 
 /// Checks that enough voters remain after removing `removed` of them in one change.
 fn check_remainder(descriptor: &GroupDescriptor, removed: usize) -> Result<(), CatalogRefusal> {
-    let (group, voters) = (descriptor.id, descriptor.replicas.len());
+    let group = descriptor.id;
+    let voters = descriptor.replicas.len();
     match removed {
         _ if removed == voters => Err(CatalogRefusal::LastReplica { group }),
         _ if removed > voters / 2 => Err(CatalogRefusal::Majority { group, removed, voters }),

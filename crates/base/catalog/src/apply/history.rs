@@ -13,7 +13,8 @@ use crate::{CatalogChange, CatalogRefusal, CatalogRow, Version, features};
 
 impl Evaluator<'_> {
     pub(super) fn history(&self, command: &HistoryCommand) -> Result<Decision, CatalogRefusal> {
-        let (mut registry, mut note) = (self.contents.keyspaces.registry(), None);
+        let mut registry = self.contents.keyspaces.registry();
+        let mut note = None;
         match command {
             HistoryCommand::Identify(id) => registry.lineage.id = registry.lineage.id.or(Some(*id)),
             HistoryCommand::DrawSecret(secret) => {
@@ -37,7 +38,8 @@ impl Evaluator<'_> {
                 let breaks = &mut registry.lineage.breaks;
                 let at = breaks.iter().filter(|one| !one.is_pending()).fold(*at, |at, one| at.max(one.oldest));
                 for one in breaks.iter_mut().filter(|one| one.is_pending() && one.version <= *version) {
-                    (one.oldest, registry.version) = (at, self.next_version());
+                    one.oldest = at;
+                    registry.version = self.next_version();
                 }
             }
         }

@@ -35,7 +35,8 @@ impl Evaluator<'_> {
         let held = self.live_hold(name).map_or(&[][..], |hold| &hold.keyspaces);
         let exists = |name| self.named_keyspace(name).is_ok_and(|of| of.keyspace.state != KeyspaceState::Dropping);
         let remaining = Vec::from_iter(keyspaces.iter().filter(|name| exists(name) || !held.contains(name)).cloned());
-        let (keyspaces, mut are_settled) = (if remaining.is_empty() { keyspaces.to_vec() } else { remaining }, true);
+        let keyspaces = if remaining.is_empty() { keyspaces.to_vec() } else { remaining };
+        let mut are_settled = true;
         for name in &keyspaces {
             are_settled &=
                 name != keyspace::DEFAULT && self.named_keyspace(name)?.keyspace.state == KeyspaceState::Complete;

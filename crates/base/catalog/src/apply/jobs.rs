@@ -28,7 +28,8 @@ impl Evaluator<'_> {
         }
         let route = self.contents.routes.route(*id).ok_or(CatalogRefusal::UnknownRoute { route: *id })?;
         if !route.interval.covers(interval) {
-            let (keys, wanted) = (format_interval(&route.interval, format_key), format_interval(interval, format_key));
+            let keys = format_interval(&route.interval, format_key);
+            let wanted = format_interval(interval, format_key);
             return Err(CatalogRefusal::IntervalOutside { route: *id, keys, wanted });
         }
         self.check_move_target(*target)?;
@@ -39,7 +40,8 @@ impl Evaluator<'_> {
             return Err(CatalogRefusal::RangeInMove { interval: format_interval(interval, format_key), job: job.id });
         }
         let count = |is: fn(&SplitJob) -> bool| self.contents.jobs.values().filter(|job| is(job)).count();
-        let (live, freed) = (count(SplitJob::holds_range), count(|job| job.range_is_free && !job.phase.has_ended()));
+        let live = count(SplitJob::holds_range);
+        let freed = count(|job| job.range_is_free && !job.phase.has_ended());
         if (live >= MAX_LIVE_JOBS || freed >= JOB_HISTORY) && guards::on(Guard::LiveJobsBounded) {
             return Err(CatalogRefusal::TooManyJobs { live: live + freed });
         }

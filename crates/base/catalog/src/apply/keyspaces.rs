@@ -144,16 +144,20 @@ impl Evaluator<'_> {
             _ => check_not_dropping(&record)?,
         }
         record.options = record.options.adjusted(limits);
-        let (pause, rate) = (record.options.max_pause_ms, record.options.max_bytes_per_second);
+        let pause = record.options.max_pause_ms;
+        let rate = record.options.max_bytes_per_second;
         let note = note("adopt-keyspace", &record, &format!("a pause of {pause} ms, {rate} bytes a second"));
         Ok(self.put_keyspace(registry, record, note))
     }
 
     fn start_adoption(&self, registry: &mut Registry, record: &mut KeyspaceRecord) -> Result<(), CatalogRefusal> {
         self.check_feeds_allow_adoption(&record.keyspace)?;
-        (record.keyspace.state, record.keyspace.history_start) = (KeyspaceState::Switching, self.gc_floor());
-        (record.holds_gc, record.progressed_at) = (true, self.now);
-        (registry.bootstrap_pending, registry.bootstrap_tries) = (true, Tries::default());
+        record.keyspace.state = KeyspaceState::Switching;
+        record.keyspace.history_start = self.gc_floor();
+        record.holds_gc = true;
+        record.progressed_at = self.now;
+        registry.bootstrap_pending = true;
+        registry.bootstrap_tries = Tries::default();
         Ok(())
     }
 
@@ -183,7 +187,8 @@ impl Evaluator<'_> {
                 ));
             }
         }
-        (record.keyspace.state, record.progressed_at) = (KeyspaceState::Dropping, self.now);
+        record.keyspace.state = KeyspaceState::Dropping;
+        record.progressed_at = self.now;
         record.keyspace.quota = None;
         let note = note("drop-keyspace", &record, &format!("was {}", state.name()));
         Ok(match state {
@@ -276,7 +281,8 @@ impl Evaluator<'_> {
     }
 
     fn remove_keyspace(&self, mut registry: Registry, mut record: KeyspaceRecord, note: Option<AuditNote>) -> Plan {
-        (record.keyspace.version, registry.version) = (self.next_version(), self.next_version());
+        record.keyspace.version = self.next_version();
+        registry.version = self.next_version();
         let key = RowKey::Keyspace(record.keyspace.id);
         let mut plan = self.keyspace_plan(registry, CatalogReply::Keyspace(Arc::new(record)), note);
         plan.rows.push(CatalogChange::Delete(key));
@@ -321,7 +327,8 @@ pub(super) fn check_not_dropping(KeyspaceRecord { keyspace, .. }: &KeyspaceRecor
 }
 
 fn check_complete(KeyspaceRecord { keyspace, .. }: &KeyspaceRecord, action: &str) -> Result<(), CatalogRefusal> {
-    let (name, state) = (&keyspace.name, keyspace.state.name());
+    let name = &keyspace.name;
+    let state = keyspace.state.name();
     match keyspace.state {
         KeyspaceState::Complete => Ok(()),
         _ => refuse(format!(

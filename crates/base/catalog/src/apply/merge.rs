@@ -38,7 +38,8 @@ impl Evaluator<'_> {
         self.check_not_held(left)?;
         self.check_not_held(right)?;
         let merged = left.merged_with(right)?;
-        let (version, key) = (CatalogVersion(expected.0 + 1), right.interval.start());
+        let version = CatalogVersion(expected.0 + 1);
+        let key = right.interval.start();
         let details = format!("merged with route {} at {}, version {version}", right.id, audited_key(key));
         let note = AuditNote { action: "merge-routes", subject: format!("route {}", left.id), details };
         let reply = CatalogReply::Merged { version, route: Box::new(merged.clone()) };
@@ -57,7 +58,8 @@ impl RouteMap {
     /// If a route does not exist, or they are not adjacent in this order.
     pub fn adjacent(&self, left: RouteId, right: RouteId) -> Result<[&Route; 2], CatalogRefusal> {
         let find = |route| self.route(route).ok_or(CatalogRefusal::UnknownRoute { route });
-        let (left, right) = (find(left)?, find(right)?);
+        let left = find(left)?;
+        let right = find(right)?;
         check_adjacent(left, right).map(|()| [left, right])
     }
 }

@@ -209,7 +209,8 @@ impl Contents {
     }
 
     fn build_reply(&self, pending_reply: PendingReply) -> CatalogReply {
-        let (cluster_version, high_water) = (self.meta.cluster_version, self.meta.high_water);
+        let cluster_version = self.meta.cluster_version;
+        let high_water = self.meta.high_water;
         match pending_reply {
             PendingReply::Ready(reply) => reply,
             PendingReply::Registered(node) => CatalogReply::Registered { node, cluster_version, high_water },
@@ -221,14 +222,16 @@ impl Contents {
     fn record_audit(&mut self, actor: &str, note: AuditNote) -> CatalogChange {
         let AuditNote { action, subject, details } = note;
         debug_assert!(!crate::Audit::is_reported(action), "{action} is not among the catalog's actions");
-        let (seq, at) = (self.meta.next_audit, self.meta.clock);
+        let seq = self.meta.next_audit;
+        let at = self.meta.clock;
         self.meta.next_audit += 1;
         let event = AuditEvent { seq, at, actor: actor.to_owned(), action: action.to_owned(), subject, details };
         self.put_row(CatalogRow::Audit(Arc::new(event)))
     }
 
     fn record_reply(&mut self, command: &CatalogCommand, reply: CatalogReply) -> CatalogChange {
-        let (seq, id) = (self.meta.next_request, command.request_id);
+        let seq = self.meta.next_request;
+        let id = command.request_id;
         self.meta.next_request += 1;
         let record = RequestRecord { seq, id, fingerprint: fingerprint::of_command(command), reply };
         self.put_row(CatalogRow::Request(Arc::new(record)))

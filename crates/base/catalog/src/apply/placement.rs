@@ -38,7 +38,8 @@ impl Evaluator<'_> {
                 .put(CatalogRow::Policy(policy)));
         }
         if !setting.range().contains(&value) {
-            let (name, (low, high)) = (setting.name(), setting.range().into_inner());
+            let name = setting.name();
+            let (low, high) = setting.range().into_inner();
             return Err(CatalogRefusal::BadCommand {
                 why: format!("{name} is {value}; it must be from {low} to {high}"),
             });

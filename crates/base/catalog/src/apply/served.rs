@@ -22,7 +22,8 @@ impl Evaluator<'_> {
             }
             ServedCommand::SetHistory { name, history_ms } => {
                 let (record, served) = self.served_keyspace(name)?;
-                let (history_ms, has_own_history) = (*history_ms, served.has_own_history && *history_ms > 0);
+                let history_ms = *history_ms;
+                let has_own_history = served.has_own_history && history_ms > 0;
                 self.put_served(registry, record, Served { history_ms, has_own_history, ..served }, "keyspace-history")
             }
             ServedCommand::SetQuota { name, bytes } => self.set_quota(registry, name, *bytes),
@@ -64,7 +65,8 @@ impl Evaluator<'_> {
         }
         if wanted.importing {
             check_detached(&record)?;
-            (served.importing, served.history_ms) = (true, served.history_ms.max(wanted.history_ms));
+            served.importing = true;
+            served.history_ms = served.history_ms.max(wanted.history_ms);
         }
         self.put_served(registry, record, served, "import-keyspace")
     }
@@ -104,7 +106,8 @@ impl Evaluator<'_> {
     ) -> Evaluated {
         if record.keyspace.served.as_ref().is_some_and(|before| before.attached != served.attached) {
             served.epoch += 1;
-            (record.keyspace.legacy_since, record.progressed_at) = (Timestamp::MAX, self.now);
+            record.keyspace.legacy_since = Timestamp::MAX;
+            record.progressed_at = self.now;
         }
         let base = served.revisions.map_or(String::new(), |revisions| format!(", revisions from {}", revisions.base));
         let note =

@@ -14,7 +14,8 @@ impl Evaluator<'_> {
     pub(super) fn standby(&self, command: &StandbyCommand) -> Result<Decision, CatalogRefusal> {
         let mut registry = self.contents.keyspaces.registry();
         let before = self.contents.keyspaces.standby().map(|standby| standby.fence);
-        let (mut standby, mut action) = (registry.standby.take(), None);
+        let mut standby = registry.standby.take();
+        let mut action = None;
         match (&mut standby, &command.step) {
             (Some(Standby { fence, .. }), StandbyStep::Enforced) if fence.epoch == command.epoch => {
                 fence.is_pending = false;
@@ -39,23 +40,29 @@ impl Evaluator<'_> {
             }
             (None, _) => return refuse("the cluster is not a standby".to_owned()),
             (Some(old), StandbyStep::Claim { promotes }) => {
-                (old.fence, old.version) =
-                    (Fence { epoch: command.epoch, is_pending: true, ..Fence::default() }, old.version + 1);
+                old.fence = Fence { epoch: command.epoch, is_pending: true, ..Fence::default() };
+                old.version += 1;
                 if *promotes {
-                    (old.phase, action) = (Phase::Promoting, Some("begin-promotion"));
+                    old.phase = Phase::Promoting;
+                    action = Some("begin-promotion");
                 }
             }
             (Some(old), _) if old.fence != (Fence { epoch: command.epoch, ..Fence::default() }) => return replaced(),
             (Some(old), StandbyStep::Record(progress)) => old.record(progress),
             (Some(old), StandbyStep::Resume) => {
-                (old.phase, old.version, action) = (Phase::Following, old.version + 1, Some("cancel-promotion"));
+                old.phase = Phase::Following;
+                old.version += 1;
+                action = Some("cancel-promotion");
                 old.fence.epoch = 0;
             }
             (Some(Standby { is_untouched: true, .. }), StandbyStep::Cancel) => {
-                (standby, action) = (None, Some("cancel-standby"));
+                standby = None;
+                action = Some("cancel-standby");
             }
             (Some(old @ Standby { phase: Phase::Promoting, .. }), StandbyStep::Finish) => {
-                (old.phase, old.version, action) = (Phase::Promoted, old.version + 1, Some("promote"));
+                old.phase = Phase::Promoted;
+                old.version += 1;
+                action = Some("promote");
                 old.progress.position.clear();
                 old.failure.clear();
             }
@@ -111,7 +118,9 @@ impl Standby {
         {
             self.period_ms = new.physical().unix_ms() - old.physical().unix_ms();
         }
-        (self.progress, self.is_untouched, self.version) = (progress.clone(), false, self.version + 1);
+        self.progress = progress.clone();
+        self.is_untouched = false;
+        self.version += 1;
     }
 }
 

@@ -43,7 +43,8 @@ impl Evaluator<'_> {
         let Some(stop) = self.contents.keyspaces.fence().filter(|fence| fence.is_stop) else { return Ok(None) };
         let is_refused = match kind {
             Kind::Standby(StandbyCommand { epoch, step: StandbyStep::Enforced, .. }) if *epoch == stop.epoch => {
-                let (write_stop, version) = (Some(Fence { is_pending: false, ..stop }), self.next_version());
+                let write_stop = Some(Fence { is_pending: false, ..stop });
+                let version = self.next_version();
                 let registry = Registry { write_stop, version, ..self.contents.keyspaces.registry() };
                 return self.put_registry(registry, None).decided().map(Some);
             }

@@ -41,7 +41,8 @@ impl Evaluator<'_> {
     }
 
     pub(super) fn revoke_token(&self, id: TokenId) -> Outcome {
-        let (subject, details) = (format!("token {id}"), format!("of user {}", self.token(id)?.user));
+        let subject = format!("token {id}");
+        let details = format!("of user {}", self.token(id)?.user);
         Ok((vec![delete(AccessKey::Token(id))], AuditNote { action: "revoke-token", subject, details }))
     }
 

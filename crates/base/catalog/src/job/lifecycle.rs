@@ -140,7 +140,9 @@ pub(crate) fn apply(
     next.changed = context.now;
     let bump_epoch = |next: &mut SplitJob| next.epoch = JobEpoch(job.epoch.0 + 1);
     let restart = |next: &mut SplitJob| {
-        (next.shard, next.base, next.phase) = (context.next_shard, None, Planned);
+        next.shard = context.next_shard;
+        next.base = None;
+        next.phase = Planned;
         next.starts += 1;
     };
     let wrong = |advice| Err(JobRefusal::WrongPhase { job: job.id, phase: job.phase, event: event.name(), advice });
@@ -242,7 +244,8 @@ pub(crate) fn apply(
         && let Some(ClosedSince { writes, reads }) = next.closed.take()
     {
         let us = |since: PhysicalMs| context.now.unix_ms().saturating_sub(since.unix_ms()) * 1_000;
-        let (write_us, read_us) = (us(writes), reads.map_or(0, us));
+        let write_us = us(writes);
+        let read_us = reads.map_or(0, us);
         record_pause(&mut next, JobPause { fence: job.fences, write_us, read_us, by_catalog: true });
     }
     Ok(Some(next))

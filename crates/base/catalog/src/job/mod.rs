@@ -143,11 +143,13 @@ impl JobOptions {
     /// A message with the invalid option and its allowed range.
     pub fn check(&self) -> Result<(), String> {
         if !Self::PAUSE_MS.contains(&self.max_pause_ms) {
-            let (low, high) = (Self::PAUSE_MS.start(), Self::PAUSE_MS.end());
+            let low = Self::PAUSE_MS.start();
+            let high = Self::PAUSE_MS.end();
             return Err(format!("the maximum pause is {} ms; it must be from {low} to {high}", self.max_pause_ms));
         }
         if self.max_bytes_per_second != 0 && self.max_bytes_per_second < Self::MIN_RATE {
-            let (rate, least) = (self.max_bytes_per_second, Self::MIN_RATE);
+            let rate = self.max_bytes_per_second;
+            let least = Self::MIN_RATE;
             return Err(format!("the rate is {rate} bytes per second; it must be at least {least}, or 0 for no limit"));
         }
         Ok(())

@@ -603,9 +603,12 @@ mod tests {
     #[test]
     fn a_job_waits_for_unreachable_groups_but_lifts_an_overdue_fence() {
         let free = armed(Closed::Open, JobEpoch(0));
-        let (sealed, reads) = (armed(Closed::Writes, E), armed(Closed::Reads, E));
-        let (no_source, no_target) = (SourceView::Unreachable, ImportView::Unreachable);
-        let (wait_source, wait_target) = (JobStep::Wait(WaitingFor::Source), JobStep::Wait(WaitingFor::Target));
+        let sealed = armed(Closed::Writes, E);
+        let reads = armed(Closed::Reads, E);
+        let no_source = SourceView::Unreachable;
+        let no_target = ImportView::Unreachable;
+        let wait_source = JobStep::Wait(WaitingFor::Source);
+        let wait_target = JobStep::Wait(WaitingFor::Target);
         let unfence = JobStep::Event(JobEvent::Unfence);
         let handed = SplitJob { handover: Some(handover()), ..job(JobPhase::Cutover) };
         // Columns: job, source, target, whether the fence overran, expected step.

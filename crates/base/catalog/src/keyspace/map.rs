@@ -112,7 +112,8 @@ impl Keyspace {
     fn validate(&self) -> Result<(), String> {
         check_name(&self.name)?;
         self.prefix.as_deref().map_or(Ok(()), check_prefix)?;
-        let (has_prefix, has_switched) = (self.prefix.is_some(), self.switch_ts.is_some());
+        let has_prefix = self.prefix.is_some();
+        let has_switched = self.switch_ts.is_some();
         self.served.as_ref().map_or(Ok(()), Served::validate)?;
         if has_prefix && self.served.is_some() {
             return Err(format!("keyspace {} is served and has a prefix", self.id));

@@ -27,7 +27,10 @@ pub struct Tries {
 impl Tries {
     pub(crate) fn record(&mut self, error: Option<&String>, now: PhysicalMs) {
         match error {
-            None => (self.attempts, self.last_attempt_at) = (self.attempts.saturating_add(1), now),
+            None => {
+                self.attempts = self.attempts.saturating_add(1);
+                self.last_attempt_at = now;
+            }
             Some(error) => self.last_error.clone_from(error),
         }
     }
@@ -165,14 +168,18 @@ impl KeyspaceRecord {
             (DriverStep::Switch, KeyspaceEvent::Resume) => keyspace.state = KeyspaceState::Switching,
             (DriverStep::Switch, KeyspaceEvent::Switch { at, is_empty }) => {
                 keyspace.state = if *is_empty { KeyspaceState::Complete } else { KeyspaceState::Copying };
-                (keyspace.switch_ts, keyspace.records_until) = (Some(*at), Timestamp::MAX);
-                (next.scans_records, next.is_copied) = (true, *is_empty);
+                keyspace.switch_ts = Some(*at);
+                keyspace.records_until = Timestamp::MAX;
+                next.scans_records = true;
+                next.is_copied = *is_empty;
             }
             (DriverStep::BoundRecords, KeyspaceEvent::RecordsBounded(until)) => {
-                (keyspace.records_until, next.scans_records) = (*until, false);
+                keyspace.records_until = *until;
+                next.scans_records = false;
             }
             (DriverStep::Copy, KeyspaceEvent::Copied { from, to, rows }) if *from == self.cursor => {
-                (next.cursor, next.is_copied) = (to.clone(), to.is_none());
+                next.cursor = to.clone();
+                next.is_copied = to.is_none();
                 next.rows = self.rows.saturating_add(*rows);
             }
             (DriverStep::Verify, KeyspaceEvent::Verified) => keyspace.state = KeyspaceState::Complete,

@@ -81,7 +81,8 @@ pub fn next_membership_step(descriptor: &GroupDescriptor, observed: &RaftMembers
     let unlisted = unlisted.filter(|node| !descriptor.replicas.contains_key(node)).map(|node| (*node, None));
 
     let is_lagging = |lag: Option<u64>| lag.is_none_or(|lag| lag > max_lag) && guards::on(Guard::CaughtUpBeforeVote);
-    let (group, id_on) = (descriptor.id, |node| descriptor.replicas[&node].id);
+    let group = descriptor.id;
+    let id_on = |node| descriptor.replicas[&node].id;
     let steps = wanted.chain(unlisted).map(|(node, state)| match (state, member(&node)) {
         (Some(ReplicaState::Active), Member::Voter) => MembershipStep::None,
         (Some(ReplicaState::Active | ReplicaState::Joining), Member::Absent) => MembershipStep::AddLearner(node),

@@ -28,7 +28,9 @@ fn raft(voters: &[&[u64]], learners: &[(u64, Option<u64>)]) -> RaftMembership {
 fn every_difference_has_a_step() {
     use MembershipStep as Step;
     use ReplicaState::{Active, Joining, Leaving};
-    let (group, promoted, dropped) = (GROUP, ReplicaId(4), ReplicaId(3));
+    let group = GROUP;
+    let promoted = ReplicaId(4);
+    let dropped = ReplicaId(3);
     let promote = Step::Command(CatalogCommandKind::PromoteReplica { group, node: NodeId(4), replica: promoted });
     let drop = Step::Command(CatalogCommandKind::DropReplica { group, node: NodeId(3), replica: dropped });
     let wait = |lag| Step::WaitForLearner { node: NodeId(4), lag };
@@ -199,7 +201,8 @@ impl Sim {
 
     /// Leaves joint consensus. Demoted voters become learners, which is Raft's default.
     fn leave_joint(&mut self) {
-        let (old, new) = (self.raft.voters[0].clone(), self.raft.voters.last().unwrap().clone());
+        let old = self.raft.voters[0].clone();
+        let new = self.raft.voters.last().unwrap().clone();
         self.raft.learners.extend(old.difference(&new).map(|node| (*node, Some(0))));
         self.raft.learners.retain(|node, _| !new.contains(node));
         self.raft.voters = vec![new];
@@ -209,7 +212,8 @@ impl Sim {
     fn check_voters(&self, next: &BTreeSet<NodeId>) {
         assert_eq!(self.raft.voters.len(), 1, "no second change before the first has ended");
         let now = &self.raft.voters[0];
-        let (added, removed) = (next.difference(now).count(), now.difference(next).count());
+        let added = next.difference(now).count();
+        let removed = now.difference(next).count();
         assert!((added, removed) == (1, 0) || (added == 0 && removed > 0), "{now:?} to {next:?}");
         for node in next.difference(now) {
             assert!(self.raft.learners[node].is_some_and(|lag| lag <= MAX_LAG), "{node} votes before it has the log");

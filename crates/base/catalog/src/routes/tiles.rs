@@ -106,7 +106,8 @@ impl Tiles {
         let head = &self.chunks[first.chunk].routes[..first.at];
         let tail = &self.chunks[last.chunk].routes[last.at + 1..];
         let mut merged = [head, with, tail].concat();
-        let (mut from, mut to) = (first.chunk, last.chunk + 1);
+        let mut from = first.chunk;
+        let mut to = last.chunk + 1;
         if merged.len() < MIN_CHUNK && to < self.chunks.len() {
             merged.extend_from_slice(&self.chunks[to].routes);
             to += 1;

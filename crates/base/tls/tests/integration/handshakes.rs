@@ -21,7 +21,9 @@ async fn the_common_name_is_the_subject_and_a_client_needs_none() {
 
 #[tokio::test]
 async fn both_sides_name_wrong_dates_and_a_wrong_ca_on_either_side() {
-    let (dir, other, now) = (Dir::new(), Dir::new(), SystemTime::now());
+    let dir = Dir::new();
+    let other = Dir::new();
+    let now = SystemTime::now();
     let good = dir.load("node");
     let dated = |from, to| {
         dir.issue("node", Validity::new(from, to));
@@ -111,7 +113,8 @@ fn a_bundle_survives_editors_but_not_truncation() {
 
 #[test]
 fn the_log_gets_each_cause_once_a_minute_and_few_in_all() {
-    let (throttle, start) = (Throttle::default(), Instant::now());
+    let throttle = Throttle::default();
+    let start = Instant::now();
     let allowed = |kinds: u32, seconds| {
         (0..100).filter(|n| throttle.allows((n % kinds).to_string(), start + Duration::from_secs(seconds))).count()
     };

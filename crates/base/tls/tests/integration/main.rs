@@ -65,7 +65,8 @@ impl Dir {
 /// Returns the client's end and the server's, or the errors of both.
 async fn connect(client: &Arc<Certificates>, server: &Arc<Certificates>) -> Result<[Stream; 2], [String; 2]> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, dialer) = (listener.local_addr().unwrap().to_string(), Dialer::new(Arc::clone(client)));
+    let address = listener.local_addr().unwrap().to_string();
+    let dialer = Dialer::new(Arc::clone(client));
     let accept = async {
         let mut stream = server.accept(listener.accept().await?.0, Protocol::Grpc).await?;
         stream.write_u8(1).await?;

@@ -12,7 +12,8 @@ use crate::{DAY, Dir, connect};
 async fn a_broken_file_keeps_the_last_good_one_until_a_link_is_swapped() {
     let dir = Dir::new();
     dir.bash("mkdir old; mv ca.crt node.* old; ln -s old ..data; ln -s ..data/* .");
-    let (node, root) = (Certificates::for_node(dir.files("node")).unwrap(), dir.load("root"));
+    let node = Certificates::for_node(dir.files("node")).unwrap();
+    let root = dir.load("root");
     for (script, problems) in [("cp client.root.key node.key", 1), ("truncate -s 99 ca.crt", 2), ("rm old/*", 2)] {
         dir.bash(script);
         node.refresh(SystemTime::now());
@@ -28,7 +29,8 @@ async fn a_broken_file_keeps_the_last_good_one_until_a_link_is_swapped() {
 
 #[tokio::test]
 async fn a_postdated_certificate_waits_for_its_time() {
-    let (dir, now) = (Dir::new(), SystemTime::now());
+    let dir = Dir::new();
+    let now = SystemTime::now();
     let node = Certificates::for_node(dir.files("node")).unwrap();
     dir.issue("node", Validity::new(now + DAY, now + 3 * DAY));
     for (time, is_used) in [(now, false), (now + 2 * DAY, true)] {
@@ -42,7 +44,8 @@ async fn removing_a_ca_closes_only_its_connections_even_if_the_pair_is_broken() 
     let dir = Dir::new();
     dir.ca().rotate(valid_for(DAY)).unwrap();
     dir.issue("node", valid_for(DAY));
-    let (node, old) = (dir.load("node"), dir.load("root"));
+    let node = dir.load("node");
+    let old = dir.load("root");
     let [_old_client, mut from_old] = connect(&old, &node).await.unwrap();
     let [mut new_client, mut from_new] = connect(&node, &node).await.unwrap();
     dir.bash("rm node.key");
@@ -78,7 +81,8 @@ async fn a_trusted_ca_above_the_issuer_is_reported_for_as_long_as_it_admits_a_si
          sign node /CN=node own FALSE; cat own.crt >>node.crt
          sign client.root /CN=root sibling FALSE; cat sibling.crt >>client.root.crt; cp ca.crt company.crt",
     );
-    let (node, sibling) = (Certificates::for_node(dir.files("node")).unwrap(), dir.load("root"));
+    let node = Certificates::for_node(dir.files("node")).unwrap();
+    let sibling = dir.load("root");
     for (bundle, is_open) in [("company.crt", true), ("own.crt company.crt", true), ("own.crt", false)] {
         dir.bash(&format!("cat {bundle} >ca.crt"));
         node.refresh(SystemTime::now());

@@ -38,7 +38,8 @@ async fn a_revocation_closes_and_refuses_only_that_certificate_on_either_side() 
     dir.bash("mkdir old; cp ca.crt node.* old");
     let old_files = Files::in_dir(&dir.path("old"), Some("node"));
     dir.issue("node", valid_for(DAY));
-    let (old, new) = (Certificates::for_node(old_files.clone()).unwrap(), dir.load("node"));
+    let old = Certificates::for_node(old_files.clone()).unwrap();
+    let new = dir.load("node");
     let [_old_client, from_old] = connect(&old, &new).await.unwrap();
     let [to_old, _old_server] = connect(&new, &old).await.unwrap();
     let [mut to_new, mut from_new] = connect(&new, &new).await.unwrap();
@@ -60,7 +61,8 @@ async fn a_broken_file_takes_back_no_revocation_and_is_not_overwritten() {
     let dir = Dir::new();
     dir.revoke("root");
     dir.bash("cp ca.crl good");
-    let (node, root) = (dir.load("node"), dir.load("root"));
+    let node = dir.load("node");
+    let root = dir.load("root");
     for (script, fault) in [
         ("head -c 99 good >ca.crl", "is incomplete"),
         (": >ca.crl", "has no revocation list"),
@@ -87,7 +89,9 @@ async fn no_list_takes_back_a_revocation_and_only_an_unlisted_one_can_be_withdra
     dir.revoke("ada");
     dir.bash("mv ca.crl higher_number");
     dir.revoke("root");
-    let (node, root, ada) = (dir.load("node"), dir.load("root"), dir.load("ada"));
+    let node = dir.load("node");
+    let root = dir.load("root");
+    let ada = dir.load("ada");
     let of_root = Vec::from_iter(node.revocations().iter().cloned());
     for script in ["rm ca.crl", "cp same_number ca.crl", "cp higher_number ca.crl"] {
         dir.bash(script);
@@ -104,7 +108,8 @@ async fn no_list_takes_back_a_revocation_and_only_an_unlisted_one_can_be_withdra
 fn no_flipped_bit_changes_what_a_trusted_ca_has_revoked() {
     let dir = Dir::new();
     dir.revoke("root");
-    let (good, authorities) = (dir.lists().remove(0), Pem::read(&dir.path("ca.crt")).unwrap().certificates().unwrap());
+    let good = dir.lists().remove(0);
+    let authorities = Pem::read(&dir.path("ca.crt")).unwrap().certificates().unwrap();
     for index in 0..good.der.len() {
         let mut der = good.der.clone();
         der[index] ^= 1;
@@ -127,7 +132,8 @@ async fn each_ca_keeps_its_list_until_it_is_retired() {
     dir.revoke("ada");
     dir.bash("mkdir host; cp ca.cr? node.* host");
     let node = Certificates::for_node(Files::in_dir(&dir.path("host"), Some("node"))).unwrap();
-    let (root, ada) = (dir.load("root"), dir.load("ada"));
+    let root = dir.load("root");
+    let ada = dir.load("ada");
     assert_revoked(&root, &node).await;
 
     dir.ca().retire().unwrap();
@@ -145,7 +151,8 @@ async fn each_ca_keeps_its_list_until_it_is_retired() {
 
 #[test]
 fn concurrent_and_repeated_revocations_add_up() {
-    let (dir, users) = (&Dir::new(), ["a", "b", "c", "d", "a"]);
+    let dir = &Dir::new();
+    let users = ["a", "b", "c", "d", "a"];
     users.iter().for_each(|user| dir.issue(user, valid_for(DAY)));
     std::thread::scope(|scope| {
         for user in users {

@@ -89,7 +89,8 @@ impl Memory {
     /// Writes a key as another client.
     pub fn put(&self, key: &'static str, value: &'static str) {
         let mut state = self.0.lock();
-        let (commit_ts, update) = (state.tick(), TxnUpdate::Put { value: value.into(), ttl_ms: None });
+        let commit_ts = state.tick();
+        let update = TxnUpdate::Put { value: value.into(), ttl_ms: None };
         state.versions.entry(key.into()).or_default().insert(commit_ts, update);
     }
 

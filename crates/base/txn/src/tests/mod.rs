@@ -207,7 +207,8 @@ async fn an_outcome_stays_unknown_until_a_repeated_commit_reaches_the_store() {
 
 #[tokio::test]
 async fn expiries_reach_a_node_in_its_own_form_or_are_refused() {
-    let (store, at) = (store(&[]), Timestamp::from_raw(99));
+    let store = store(&[]);
+    let at = Timestamp::from_raw(99);
     let put = |ttl_ms| Update::Put { value: "v".into(), ttl_ms: Some(ttl_ms) };
     let until = TxnUpdate::PutUntil { value: "v".into(), expire_at: at };
     let [valid, zero, too_late] = [(); 3].map(|()| begin(store.clone(), None));

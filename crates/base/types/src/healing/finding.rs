@@ -46,7 +46,8 @@ impl Finding {
 
     /// Records that a check of the same files has succeeded. Time alone clears nothing.
     pub fn clear(&mut self) {
-        (self.grade, self.lasted) = (None, Duration::ZERO);
+        self.grade = None;
+        self.lasted = Duration::ZERO;
     }
 
     /// The current grade, or `None` if nothing is wrong.

@@ -188,7 +188,8 @@ mod tests {
     /// Hazard H4.
     #[test]
     fn milliseconds_and_timestamps_are_distinct_types() {
-        let (ms, timestamp) = (Has::<PhysicalMs>(Default::default()), Has::<Timestamp>(Default::default()));
+        let ms = Has::<PhysicalMs>(Default::default());
+        let timestamp = Has::<Timestamp>(Default::default());
         let raw = Has::<u64>(Default::default());
         assert!(timestamp.becomes_a_timestamp() && timestamp.is_compared_with_a_timestamp());
         assert!(!ms.becomes_a_timestamp() && !ms.is_compared_with_a_timestamp());
@@ -216,7 +217,8 @@ mod tests {
     proptest! {
         #[test]
         fn timestamps_round_trip_and_sort_by_their_parts(a: u64, b: u64) {
-            let (x, y) = (Timestamp::from_raw(a), Timestamp::from_raw(b));
+            let x = Timestamp::from_raw(a);
+            let y = Timestamp::from_raw(b);
             prop_assert_eq!(Timestamp::new(x.physical(), x.logical()), x);
             prop_assert_eq!(x.to_string().parse::<Timestamp>().unwrap(), x);
             prop_assert_eq!((x.physical(), x.logical()).cmp(&(y.physical(), y.logical())), a.cmp(&b));

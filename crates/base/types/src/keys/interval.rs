@@ -193,7 +193,8 @@ mod tests {
             ("", None, "q", Some("r"), true),
         ];
         for (s1, e1, s2, e2, expect) in table {
-            let (a, b) = (interval(s1, e1), interval(s2, e2));
+            let a = interval(s1, e1);
+            let b = interval(s2, e2);
             assert_eq!(a.overlaps(&b), expect, "{a} {b}");
             assert_eq!(b.overlaps(&a), expect, "{b} {a}");
             assert_eq!(a.intersection(&b).is_some(), expect);

@@ -198,7 +198,8 @@ mod tests {
             id in prop::sample::select(vec![0, 1, u32::MAX]),
             keys in prop::array::uniform2((prop::sample::select(vec![0, 1, 16, 17, 18, 22]), bytes())),
         ) {
-            let (marker, id) = (Marker::new([fill; 16]), KeyspaceId(id));
+            let marker = Marker::new([fill; 16]);
+            let id = KeyspaceId(id);
             let lookalike = marker.prefix_of(KeyspaceId(1));
             let [a, b] = keys.map(|(shared, tail)| Bytes::from([&lookalike[..shared], &tail[..]].concat()));
             prop_assert_eq!(encode(marker, id, &a).cmp(&encode(marker, id, &b)), a.cmp(&b));

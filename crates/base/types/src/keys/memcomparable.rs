@@ -102,7 +102,8 @@ mod tests {
             a in bytes_with_zeros(), b in bytes_with_zeros(), x in bytes_with_zeros(), y in bytes_with_zeros(),
         ) {
             prop_assume!(a != b);
-            let (mut ea, mut eb) = (encode(&a), encode(&b));
+            let mut ea = encode(&a);
+            let mut eb = encode(&b);
             ea.extend_from_slice(&x);
             eb.extend_from_slice(&y);
             prop_assert_eq!(ea.cmp(&eb), a.cmp(&b));

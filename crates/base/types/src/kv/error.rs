@@ -27,7 +27,8 @@ pub struct Error {
 impl Error {
     /// Creates an error for an operation that had no effect and never will.
     pub fn definite(reason: Reason, message: impl Into<String>) -> Self {
-        let (message, certainty) = (message.into(), Certainty::Definite);
+        let message = message.into();
+        let certainty = Certainty::Definite;
         Self { reason, message, certainty, retry_after_ms: None, leader_hint: None, lock: None, detail: None }
     }
 

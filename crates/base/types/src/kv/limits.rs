@@ -68,7 +68,8 @@ impl Limits {
     /// [`Reason::KeyEmpty`], [`Reason::KeyTooLarge`], [`Reason::BatchTooLarge`]; definite.
     pub fn check_read_keys(&self, keys: &[Bytes]) -> Result<(), Error> {
         if keys.len() > self.txn_reads {
-            let (count, limit) = (keys.len(), self.txn_reads);
+            let count = keys.len();
+            let limit = self.txn_reads;
             let message = format!("the request has {count} keys, the limit is {limit}; request fewer keys at a time");
             return Err(Error::definite(Reason::BatchTooLarge, message));
         }

@@ -18,7 +18,8 @@ fn golden() -> BTreeMap<&'static str, Vec<u8>> {
 
 #[test]
 fn the_codecs_write_and_read_their_golden_bytes() {
-    let (golden, mut wrong) = (golden(), String::new());
+    let golden = golden();
+    let mut wrong = String::new();
     for Case { name, bytes, read } in all() {
         if golden.get(name) != Some(&bytes) {
             wrong += &format!("{name}: {}\n", hex::encode(&bytes));

@@ -13,7 +13,8 @@ async fn connect(server: &Server) -> Client {
 /// The first increments fail with `errors`. The next returns 1 if it has the first one's idempotency key, or else 2.
 async fn increment(errors: &[&Error], verdict: Verdict) -> Result<i64, Certainty> {
     let errors: Vec<Error> = errors.iter().copied().cloned().collect();
-    let (sent, first) = (AtomicUsize::new(0), std::sync::OnceLock::new());
+    let sent = AtomicUsize::new(0);
+    let first = std::sync::OnceLock::new();
     let script = script(move |call| {
         let Call::Increment(request) = call else {
             return Action::Answer(
@@ -32,8 +33,8 @@ async fn increment(errors: &[&Error], verdict: Verdict) -> Result<i64, Certainty
 
 #[tokio::test]
 async fn an_operation_gets_a_new_key_only_if_it_can_never_apply() {
-    let (lost, refused) =
-        (Error::unknown(Reason::TimeoutIndefinite, "lost"), Error::definite(Reason::FailedPrecondition, "refused"));
+    let lost = Error::unknown(Reason::TimeoutIndefinite, "lost");
+    let refused = Error::definite(Reason::FailedPrecondition, "refused");
     assert_eq!(increment(&[&lost], Verdict::Applied).await, Ok(1));
     assert_eq!(increment(&[&lost], Verdict::Never).await, Ok(2));
     assert_eq!(increment(&[&lost], Verdict::Unspecified).await, Err(Certainty::Unknown));

@@ -31,7 +31,8 @@ impl Key {
             self.outage -= 1;
             return Action::HangUp;
         }
-        let (version, read_ts) = (self.version.clone(), self.now + 1);
+        let version = self.version.clone();
+        let read_ts = self.now + 1;
         let answer = match call {
             Call::Get(_) => Answer::Get(GetResponse { version, read_ts }),
             Call::BatchGet(_) => {

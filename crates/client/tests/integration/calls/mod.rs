@@ -268,7 +268,8 @@ async fn pair(believed_leader: u64, first: Script, second: Script) -> (Server, S
 async fn a_route_map_is_read_consistently_while_it_changes_between_pages() {
     let route = |n: u64| {
         let key = |n: u64| Bytes::from(format!("{n:03}"));
-        let (start, end) = (if n == 1 { Bytes::new() } else { key(n) }, (n < 7).then(|| key(n + 1)));
+        let start = if n == 1 { Bytes::new() } else { key(n) };
+        let end = (n < 7).then(|| key(n + 1));
         Route { route_id: n, start, end, group_id: 1, shard_id: 1, leader: 1, ..Route::default() }
     };
     let routes: Vec<Route> = (1..=7).map(route).collect();
@@ -425,7 +426,8 @@ async fn a_refused_hedge_is_retried_on_a_third_node() {
 /// A server closes the session when it rejects an oversized call.
 #[tokio::test]
 async fn losing_the_session_of_a_large_call_does_not_affect_other_calls() {
-    let (gets, puts) = (Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
+    let gets = Arc::new(AtomicUsize::new(0));
+    let puts = AtomicUsize::new(0);
     let received = gets.clone();
     let server = single_server(script(move |call| match call {
         Call::Get(_) => {
@@ -630,7 +632,8 @@ async fn a_read_with_a_lost_response_is_retried_on_the_next_node() {
 async fn a_lost_cluster_request_stays_unknown_when_the_next_node_refuses() {
     let lost = || Error::unknown(Reason::Unavailable, "the response was lost");
     let rejected = || Error::definite(Reason::Unavailable, "no leader");
-    let (unknown, definite) = (Certainty::Unknown, Certainty::Definite);
+    let unknown = Certainty::Unknown;
+    let definite = Certainty::Definite;
     let table = [
         (lost(), Reason::DiskFull, (Reason::DiskFull, unknown)),
         (lost(), Reason::ShuttingDown, (Reason::ShuttingDown, unknown)),

@@ -166,7 +166,9 @@ async fn clones_of_a_transaction_are_committed_one_after_the_other() {
 
 #[tokio::test]
 async fn a_commit_includes_the_concurrent_first_read_of_a_clone() {
-    let (reads, puts, commits) = (AtomicUsize::new(0), AtomicUsize::new(0), Arc::new(Mutex::new(Vec::new())));
+    let reads = AtomicUsize::new(0);
+    let puts = AtomicUsize::new(0);
+    let commits = Arc::new(Mutex::new(Vec::new()));
     let log = commits.clone();
     let server = single_server(script(move |call| match call {
         Call::BatchGet(_) if reads.fetch_add(1, Ordering::SeqCst) == 0 => Action::Silence,

@@ -48,7 +48,9 @@ async fn increment(
 
 #[tokio::test]
 async fn an_update_runs_again_only_if_its_write_can_never_apply() {
-    let (applied, rerun, unknown) = ((Ok(11), 1), (Ok(21), 2), (Err(Certainty::Unknown), 1));
+    let applied = (Ok(11), 1);
+    let rerun = (Ok(21), 2);
+    let unknown = (Err(Certainty::Unknown), 1);
     assert_eq!(increment(0, Some((Verdict::Applied, true)), None).await, applied);
     assert_eq!(increment(0, Some((Verdict::Applied, false)), None).await, rerun);
     assert_eq!(increment(0, Some((Verdict::Never, false)), None).await, rerun);

@@ -26,7 +26,8 @@ pub fn feed_ack(mut bytes: &[u8]) -> bool {
 pub fn feed_acks() -> Vec<Vec<u8>> {
     let at = |ts, key: Option<&'static str>| Position::new(Timestamp::from_raw(ts), key.map(Bytes::from));
     let row = Row { consumer: 2, position: at(5, Some("k")), applied: Some(at(5, Some("a"))), is_new: false };
-    let (position, last_events) = (at(7, None), at(6, None));
+    let position = at(7, None);
+    let last_events = at(6, None);
     let token = Token { feed: 1, consumer: 2, opened_ts: 4, position, last_events, has_events: false };
     vec![[row.encode_length_delimited_to_vec(), token.encode_to_vec()].concat()]
 }

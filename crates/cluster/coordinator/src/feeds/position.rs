@@ -162,7 +162,8 @@ mod tests {
         assert!([at(5, Some("")), at(5, Some("k")), at(5, None), at(6, None)].is_sorted_by(|a, b| a < b));
         let row = Row { consumer: 2, position: at(5, Some("k")), applied: None, is_new: false };
         assert_eq!(row.encode_to_vec(), b"\t\x02\0\0\0\0\0\0\0\x12\x05\x08\x05\x12\x01k");
-        let (position, last_events) = (at(6, None), at(5, None));
+        let position = at(6, None);
+        let last_events = at(5, None);
         let token = Token { feed: 0, consumer: 0, opened_ts: 4, position, last_events, has_events: true };
         assert_eq!(token.to_bytes(), b"\x18\x04\"\x02\x08\x06*\x02\x08\x050\x01"[..]);
         assert_eq!(Token::parse(&token.to_bytes(), 1), Ok(token));

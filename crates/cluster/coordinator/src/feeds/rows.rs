@@ -43,7 +43,9 @@ impl Coordinator {
         async move {
             // The first feed of a cluster waits here for the marker.
             self.routes_for(KeyspaceId::FEEDS, deadline).await?;
-            let (consumer, mut position, mut is_new) = (rand::rng().random::<u64>(), Position::default(), false);
+            let consumer = rand::rng().random::<u64>();
+            let mut position = Position::default();
+            let mut is_new = false;
             let take = |rows: &Rows| {
                 position = rows.get(&feed.id).map_or_else(|| Position::first(feed), |row| row.position.clone());
                 is_new = rows.get(&feed.id).is_none_or(|row| row.is_new);
@@ -173,9 +175,11 @@ impl Coordinator {
                 other => Err(unexpected_response(&other).for_read()),
             };
         }
-        let (mut rows, mut cursor) = (Rows::new(), None);
+        let mut rows = Rows::new();
+        let mut cursor = None;
         loop {
-            let (interval, limits) = (Interval::all(), ScanLimits::default());
+            let interval = Interval::all();
+            let limits = ScanLimits::default();
             let [reverse, keys_only, prefixes_only, count_only] = [false; 4];
             let scan =
                 ScanPageRequest { interval, reverse, keys_only, prefixes_only, count_only, limits, cursor, options };
@@ -222,7 +226,8 @@ impl Coordinator {
 
 /// Of several tokens of one feed, the furthest counts.
 pub(super) fn acknowledge(tokens: &[Token], rows: &Rows, with_writes: bool) -> Result<Changes, Error> {
-    let (mut tokens, mut changes) = (Vec::from_iter(tokens), Changes::new());
+    let mut tokens = Vec::from_iter(tokens);
+    let mut changes = Changes::new();
     tokens.sort_by_key(|token| &token.position);
     for token in tokens {
         changes.extend(token.next_row(rows.get(&token.feed), with_writes)?.map(|row| (token.feed, Some(row))));

@@ -39,7 +39,8 @@ impl Coordinator {
     /// # Errors
     /// If the catalog cannot be read; definite.
     pub async fn read_feeds(&self, deadline: Instant) -> Result<(Timestamp, Vec<Arc<Feed>>), Error> {
-        let (mut floor, mut feeds) = (Timestamp::ZERO, Vec::new());
+        let mut floor = Timestamp::ZERO;
+        let mut feeds = Vec::new();
         for row in self.catalog_rows(CatalogPart::Holds, u32::MAX, deadline).await? {
             match row {
                 CatalogRow::GcFloor(at) => floor = at,
@@ -90,7 +91,8 @@ impl Coordinator {
         async move {
             let (floor, mut feeds) = self.read_feeds(deadline).await?;
             feeds.retain(|feed| feed.broken.is_none());
-            let (routes, mut updates) = (self.confirmed_routes(deadline).await?, Vec::new());
+            let routes = self.confirmed_routes(deadline).await?;
+            let mut updates = Vec::new();
             for FeedStatus { feed, position, lag } in self.feed_statuses(feeds, deadline).await? {
                 let at = position.ts();
                 let broken = match lag > max_lag {

@@ -124,7 +124,9 @@ impl Reader<'_> {
     ) -> Result<End, CallError> {
         let interval = within_one_route(self.routes, primary, keys, false);
         let interval = within_one_route(self.routes, fallback, &interval, false);
-        let (reverse, keys_only, count_only) = (false, false, false);
+        let reverse = false;
+        let keys_only = false;
+        let count_only = false;
         let request = ScanRequest {
             prefixes_only: false,
             interval,

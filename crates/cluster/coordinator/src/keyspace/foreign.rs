@@ -41,7 +41,8 @@ impl Coordinator {
                 return Ok(());
             }
         }
-        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        let mut attempts = Attempts::default();
+        let mut backoff = Backoff::default();
         loop {
             let routes = self.routes().current();
             match self.reader(&routes, &mut attempts, deadline).has_record(keyspace, settle, idempotency).await {
@@ -81,7 +82,8 @@ impl Reader<'_> {
 
 /// Whether `key` was ever taken over from another history.
 fn was_taken_over(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key: &[u8]) -> bool {
-    let (named, touches) = (all.get(keyspace.0), |keys: &Interval| keys.contains(key));
+    let named = all.get(keyspace.0);
+    let touches = |keys: &Interval| keys.contains(key);
     lineage.ancestors.iter().any(|ancestor| ancestor.descent == Descent::Recovery)
         || breaks::check(&lineage.breaks, Some(all), named, Timestamp::ZERO, touches).is_err()
 }

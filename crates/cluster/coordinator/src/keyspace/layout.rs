@@ -45,7 +45,8 @@ impl<'a> Layout<'a> {
     /// [`Reason::FailedPrecondition`] if `routes` does not have it, and [`Reason::RouteFenced`] until the cluster has
     /// reserved its marker; definite.
     pub fn new(routes: &'a RouteMap, id: KeyspaceId) -> Result<Self, Error> {
-        let (keyspaces, marker) = (routes.keyspaces(), marker_of(routes));
+        let keyspaces = routes.keyspaces();
+        let marker = marker_of(routes);
         if id == KeyspaceId::DEFAULT {
             return Ok(Self(marker.map_or(Kind::Plain, |marker| Kind::Default(keyspaces, marker)), keyspaces.breaks()));
         }
@@ -201,7 +202,8 @@ impl<'a> Layout<'a> {
 
     /// The first span of `interval` in scan order, even if it is refused. `None` if the interval can hold no key.
     pub(crate) fn first_span(&self, interval: &Interval, reverse: bool) -> Option<Span<'a>> {
-        let (mut start, mut end) = (self.lower_bound(interval.start()).clone(), interval.end().clone());
+        let mut start = self.lower_bound(interval.start()).clone();
+        let mut end = interval.end().clone();
         let mut regions = self.regions(interval);
         match if reverse { regions.next_back() } else { regions.next() } {
             None => {}

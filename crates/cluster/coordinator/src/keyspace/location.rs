@@ -148,7 +148,8 @@ pub(super) fn is_refused(keyspace: &Keyspace) -> bool {
 }
 
 pub(super) fn refusal(keyspace: &Keyspace) -> Error {
-    let (name, prefix) = (&keyspace.name, escape(keyspace.prefix.as_deref().unwrap_or_default()));
+    let name = &keyspace.name;
+    let prefix = escape(keyspace.prefix.as_deref().unwrap_or_default());
     let advice = match keyspace.state {
         KeyspaceState::Dropping => "wait until the keyspace has been dropped",
         _ => "use that keyspace, without the prefix",

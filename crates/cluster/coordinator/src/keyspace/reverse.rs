@@ -23,7 +23,8 @@ pub(crate) fn to_user_keys<'k>(mapping: &KeyMapping, keys: impl Iterator<Item = 
 /// meet it, so the error describes it instead.
 pub(crate) fn with_user_keys(routes: &RouteMap, id: KeyspaceId, mut error: Error) -> Error {
     let (Some(marker), Some(Detail::Key(key))) = (marker_of(routes), error.detail()) else { return error };
-    let (at, key) = (key.start, key.clone());
+    let at = key.start;
+    let key = key.clone();
     let feed_rows = escape(&marker.prefix_of(KeyspaceId::FEEDS));
     if error.message.get(key.clone()).is_some_and(|named| named.starts_with(&feed_rows)) {
         error.message.replace_range(key, "the position or consumer of a feed");

@@ -52,13 +52,15 @@ impl<'r> StoredCommit<'r> {
         if is_unchanged(layout, request) {
             return Ok(Self { request: Cow::Borrowed(request), is_pinned: false });
         }
-        let (mut size, mut is_pinned) = (StoredSize::new(limits), false);
+        let mut size = StoredSize::new(limits);
+        let mut is_pinned = false;
         let mut mapping_of = |location: Location<'_>| -> KeyMapping {
             let pinned = location.pinned_txn(request.start_ts);
             is_pinned |= pinned.is_some();
             pinned.unwrap_or(location.mapping)
         };
-        let (mut mutations, mut reads) = (Vec::with_capacity(request.mutations.len()), ReadSet::default());
+        let mut mutations = Vec::with_capacity(request.mutations.len());
+        let mut reads = ReadSet::default();
         for Mutation { key, update } in &request.mutations {
             let location = layout.locate(key);
             location.check()?;
@@ -96,7 +98,8 @@ impl<'r> StoredCommit<'r> {
 
     /// Adds the same transaction's part in another keyspace.
     pub(crate) fn append(&mut self, other: StoredCommit<'_>) {
-        let (whole, CommitRequest { mutations, reads, .. }) = (self.request.to_mut(), other.request.into_owned());
+        let whole = self.request.to_mut();
+        let CommitRequest { mutations, reads, .. } = other.request.into_owned();
         whole.mutations.extend(mutations);
         whole.reads.keys.extend(reads.keys);
         whole.reads.intervals.extend(reads.intervals);
@@ -149,9 +152,11 @@ mod tests {
 
     #[test]
     fn the_growth_of_a_transaction_is_bounded() {
-        let (routes, limits) = (routes(), Limits { batch_bytes: 1 << 20, ..Limits::default() });
+        let routes = routes();
+        let limits = Limits { batch_bytes: 1 << 20, ..Limits::default() };
         let reads = ReadSet { keys: vec!["k".into(); 70_000], intervals: Vec::new() };
-        let (id, start_ts) = (TxnId([1; 16]), Timestamp::ZERO);
+        let id = TxnId([1; 16]);
+        let start_ts = Timestamp::ZERO;
         let request = CommitRequest {
             id,
             number: 1,

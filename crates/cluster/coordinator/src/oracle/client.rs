@@ -99,7 +99,8 @@ impl OracleClient {
     pub fn spawn(network: Arc<dyn OracleNetwork>) -> Arc<Self> {
         let local = Arc::<Local>::default();
         let [multiples, consecutive] = [Spacing::Multiples, Spacing::Consecutive].map(|spacing| {
-            let ((queue, incoming), prefetched) = (mpsc::unbounded_channel(), Arc::<Prefetched>::default());
+            let (queue, incoming) = mpsc::unbounded_channel();
+            let prefetched = Arc::<Prefetched>::default();
             tokio::spawn(gather(incoming, spacing, Arc::clone(&network), Arc::clone(&local), Arc::clone(&prefetched)));
             Lane { queue, prefetched }
         });
@@ -125,7 +126,8 @@ impl OracleClient {
     ) -> impl Future<Output = Result<Issued, Error>> + use<> {
         let lane = if spacing == Spacing::Multiples { &self.multiples } else { &self.consecutive };
         let local = leading(&self.local);
-        let (queue, prefetched) = (lane.queue.clone(), Arc::clone(&lane.prefetched));
+        let queue = lane.queue.clone();
+        let prefetched = Arc::clone(&lane.prefetched);
         async move {
             if !guards::on(Guard::TimestampsNotKept)
                 && let Some(first) = prefetched.take(count)
@@ -172,7 +174,9 @@ async fn gather(
             count += next.count;
             callers.push(next);
         }
-        let (network, local, last_responder) = (Arc::clone(&network), Arc::clone(&local), Arc::clone(&last_responder));
+        let network = Arc::clone(&network);
+        let local = Arc::clone(&local);
+        let last_responder = Arc::clone(&last_responder);
         let prefetched = Arc::clone(&prefetched);
         tokio::spawn(async move {
             let deadline = callers.iter().map(|caller| caller.deadline).max().expect("there is a caller");

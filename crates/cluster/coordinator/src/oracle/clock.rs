@@ -101,7 +101,9 @@ impl MajorityClock {
     /// Like [`MajorityClock::now`], but `None` from a jump of a voter's wall clock until the next poll. If a majority
     /// confirms the jump, it would cut short a TTL that starts now.
     pub fn steady_now(&self) -> Option<PhysicalMs> {
-        let (mut state, wall, now) = (self.state.lock(), self.wall.now(), Instant::now());
+        let mut state = self.state.lock();
+        let wall = self.wall.now();
+        let now = Instant::now();
         let estimate = state.estimate?;
         self.group.take_follower_clocks(|node, unix_ms| {
             state.pauses.observe(node, PhysicalMs::default().saturating_add_ms(unix_ms), estimate, now);
@@ -122,7 +124,9 @@ impl MajorityClock {
 
     /// Adds this node's clock to `readings`, and passes them to `work` with the instant that they refer to.
     fn with_clocks<T>(&self, readings: &[Reading], work: impl FnOnce(&Clocks<'_>, Instant) -> T) -> T {
-        let (sent, time, now) = (Instant::now(), self.wall.now(), Instant::now());
+        let sent = Instant::now();
+        let time = self.wall.now();
+        let now = Instant::now();
         let own = Reading { node: self.me(), time, sent, received: now };
         let samples = [&own].into_iter().chain(readings).map(|reading| reading.at(now)).collect();
         let is_quorum = |nodes: &[NodeId]| match self.others {
@@ -134,7 +138,8 @@ impl MajorityClock {
 
     /// Reads the clocks of the other voters.
     pub async fn poll(&self) -> Poll {
-        let (sent, is_in_doubt) = (Instant::now(), self.is_in_doubt());
+        let sent = Instant::now();
+        let is_in_doubt = self.is_in_doubt();
         let Some(others) = &self.others else { return Poll { sent, readings: Vec::new() } };
         let voters = self.group.raft().voter_ids().map(NodeId).filter(|node| *node != self.me());
         let read = |node| async move {
@@ -142,7 +147,8 @@ impl MajorityClock {
             Some(Reading { node, time, sent, received: Instant::now() })
         };
         let mut pending: FuturesUnordered<_> = voters.map(read).collect();
-        let (mut readings, has_estimate) = (Vec::new(), self.now().is_some());
+        let mut readings = Vec::new();
+        let has_estimate = self.now().is_some();
         let can_decide = |clocks: &Clocks<'_>, _: Instant| match has_estimate {
             true => clocks.are_enough(),
             false => clocks.confirmed_own().is_some(),
@@ -165,7 +171,8 @@ impl MajorityClock {
     pub fn correct(&self, poll: &Poll, reached: PhysicalMs) -> bool {
         let mut state = self.state.lock();
         self.with_clocks(&poll.readings, |clocks, now| {
-            let (wall, expected) = (clocks.samples[0].earliest, state.estimate.map(|estimate| estimate.at(now)));
+            let wall = clocks.samples[0].earliest;
+            let expected = state.estimate.map(|estimate| estimate.at(now));
             let agreed = clocks.time(expected, reached, self.max_step_ms);
             state.ignores_wall = agreed.or(expected).is_some_and(|time| wall > time.saturating_add_ms(JUMP_MS / 2));
             if let Some(time) = agreed.or(expected) {
@@ -195,10 +202,13 @@ impl MajorityClock {
     /// Lets a leader begin although no majority reports its clocks. Unless it has an estimate, it follows its wall
     /// clock between the time `reached` and the previous `ceiling`, where a wrong one does little harm.
     pub fn assume(&self, reached: PhysicalMs, ceiling: PhysicalMs) {
-        let (mut state, wall, now) = (self.state.lock(), self.wall.now(), Instant::now());
+        let mut state = self.state.lock();
+        let wall = self.wall.now();
+        let now = Instant::now();
         if state.estimate.is_none_or(|estimate| estimate.at(now) < reached) {
             let time = if ceiling.unix_ms() == 0 { wall } else { wall.clamp(reached, ceiling) };
-            (state.estimate, state.ignores_wall) = (Some(Estimate { time, at: now }), true);
+            state.estimate = Some(Estimate { time, at: now });
+            state.ignores_wall = true;
         }
     }
 }

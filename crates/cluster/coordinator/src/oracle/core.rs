@@ -182,7 +182,8 @@ mod tests {
     /// Hazard H29.
     #[test]
     fn no_two_timestamps_share_a_step_while_the_clock_is_behind() {
-        let (mut core, step) = (OracleCore::new(ms(9_000)), Step::new(512).unwrap());
+        let mut core = OracleCore::new(ms(9_000));
+        let step = Step::new(512).unwrap();
         core.raise_ceiling(ms(9_100));
         assert_eq!(core.issue(ms(2_000), 3), Ok(Timestamp::new(ms(9_001), 0)));
         assert_eq!(core.issue_multiples(ms(2_000), 128, step), Ok(Timestamp::new(ms(9_001), 512)));
@@ -191,7 +192,8 @@ mod tests {
 
     #[test]
     fn readers_share_the_newest_timestamp_while_it_is_recent() {
-        let (mut core, step) = (OracleCore::new(ms(9_000)), Step::new(512).unwrap());
+        let mut core = OracleCore::new(ms(9_000));
+        let step = Step::new(512).unwrap();
         assert_eq!(core.newest(ms(9_000), step), Err(CoreError::CeilingReached));
         core.raise_ceiling(ms(12_000));
         assert_eq!(core.newest(ms(9_000), step), Ok(Timestamp::new(ms(9_001), 0)));
@@ -204,7 +206,9 @@ mod tests {
 
     #[test]
     fn consecutive_timestamps_use_up_no_multiple() {
-        let (mut core, step, now) = (OracleCore::new(ms(9_000)), Step::new(512).unwrap(), ms(9_000));
+        let mut core = OracleCore::new(ms(9_000));
+        let step = Step::new(512).unwrap();
+        let now = ms(9_000);
         core.raise_ceiling(ms(12_000));
         let at = |logical| Ok(Timestamp::new(ms(9_001), logical));
         assert_eq!(core.newest(now, Step::ONE), at(0));
@@ -215,7 +219,8 @@ mod tests {
 
     #[test]
     fn frequent_leader_changes_do_not_push_time_ahead() {
-        let (mut now, mut committed) = (ms(10_000), ms(0));
+        let mut now = ms(10_000);
+        let mut committed = ms(0);
         for _ in 0..100 {
             let mut core = OracleCore::new(committed);
             (committed, _) = core.next_ceiling(now, AHEAD_MS, STEP_MS);
@@ -250,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_lagging_clock_catches_up_despite_frequent_leader_changes() {
-        let (mut now, mut committed) = (ms(10_000), ms(3_610_000));
+        let mut now = ms(10_000);
+        let mut committed = ms(3_610_000);
         for _ in 0..100 {
             let mut core = OracleCore::new(committed);
             core.raise_ceiling(core.next_ceiling(now, AHEAD_MS, STEP_MS).0);

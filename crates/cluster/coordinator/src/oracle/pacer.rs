@@ -41,7 +41,9 @@ mod tests {
 
     #[test]
     fn only_requests_beyond_the_rate_wait() {
-        let (mut pacer, start, ms) = (Pacer::default(), Instant::now(), Duration::from_millis);
+        let mut pacer = Pacer::default();
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         // Arrival, timeout and delay of requests that each use 15 ms.
         let table = [
             (0, 99, Some(0)),

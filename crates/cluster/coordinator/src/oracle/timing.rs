@@ -83,7 +83,8 @@ mod tests {
             let previous = OracleCore::new(ms(0)).next_ceiling(ms(10_000), options.ahead_ms(), u64::MAX).0;
             for elected in (10_000 + election_ms..14_000).map(ms) {
                 let wait_ms = options.wait(previous, elected).as_millis() as u64;
-                let (mut core, now) = (OracleCore::new(previous), elected.saturating_add_ms(wait_ms));
+                let mut core = OracleCore::new(previous);
+                let now = elected.saturating_add_ms(wait_ms);
                 core.raise_ceiling(core.next_ceiling(elected, options.ahead_ms(), u64::MAX).0);
                 let first = core.issue(now, 1).unwrap().physical();
                 assert!(wait_ms <= 250 && first < now.saturating_add_ms(100), "{options:?} at {elected:?}");
@@ -101,7 +102,8 @@ mod tests {
     fn commits_of_500_ms_stall_no_timestamp() {
         for election_ms in ELECTIONS_MS {
             let options = OracleOptions { election_ms, ..OracleOptions::default() };
-            let (ahead_ms, interval_ms) = (options.ahead_ms(), options.interval().as_millis() as u64);
+            let ahead_ms = options.ahead_ms();
+            let interval_ms = options.interval().as_millis() as u64;
             let mut core = OracleCore::new(ms(0));
             core.raise_ceiling(ms(10_000 + ahead_ms));
             let mut began = 10_000 + interval_ms;

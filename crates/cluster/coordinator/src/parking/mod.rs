@@ -164,7 +164,8 @@ impl Parking {
         park_state: &mut ParkState,
         deadline: Instant,
     ) -> Result<WakeReason, ParkError> {
-        let (mut versions, mut closed) = (routes.versions(), self.closed.subscribe());
+        let mut versions = routes.versions();
+        let mut closed = self.closed.subscribe();
         if *closed.borrow_and_update() {
             return Err(ParkError::Closed);
         }

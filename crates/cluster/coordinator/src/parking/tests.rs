@@ -26,7 +26,8 @@ impl World {
     }
 
     fn park_as(&self, mut park_state: ParkState, deadline: Instant) -> JoinHandle<Result<WakeReason, ParkError>> {
-        let (parking, routes) = (Arc::clone(&self.parking), Arc::clone(&self.routes));
+        let parking = Arc::clone(&self.parking);
+        let routes = Arc::clone(&self.routes);
         let interest = Interest::new(keys(&["z"]), &routes.current());
         tokio::spawn(async move { parking.wait(&routes, interest, 10, &mut park_state, deadline).await })
     }

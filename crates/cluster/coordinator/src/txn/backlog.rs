@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn the_backlog_is_bounded_and_sheds_only_commits_of_the_same_groups() {
-        let (backlog, slow) = (Backlog::new(10), vec![GroupId(2), GroupId(3)]);
+        let backlog = Backlog::new(10);
+        let slow = vec![GroupId(2), GroupId(3)];
         let charges: Vec<_> = (0..100).filter_map(|_| backlog.charge(slow.clone(), 10)).collect();
         assert_eq!(charges.len(), SETS);
         assert_eq!(backlog.admit(&slow).unwrap_err().reason, Reason::Overloaded);

@@ -70,9 +70,12 @@ impl Coordinator {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub async fn prepared(&self, from: Bytes, limit: u32, deadline: Instant) -> Prepared {
         let mut found: BTreeMap<TxnName, PreparedTxn> = BTreeMap::new();
-        let (mut rest, mut left, mut unreachable) = (Some(from), limit.clamp(1, LOCKS_PER_READ), BTreeSet::new());
+        let mut rest = Some(from);
+        let mut left = limit.clamp(1, LOCKS_PER_READ);
+        let mut unreachable = BTreeSet::new();
         // Each unavailable group costs a timeout. Stop early enough to report them before the caller's deadline.
-        let (began, due) = (Instant::now(), deadline.saturating_duration_since(Instant::now()) / 2);
+        let began = Instant::now();
+        let due = deadline.saturating_duration_since(Instant::now()) / 2;
         while let Some(start) = rest.clone().filter(|_| left > 0 && (unreachable.is_empty() || began.elapsed() < due)) {
             let route = self.routes().current().route_of(&start).clone();
             let route_end = route.interval.end().as_key().cloned();
@@ -130,10 +133,12 @@ impl Coordinator {
         limit: u32,
         deadline: Instant,
     ) -> Result<(Vec<LockInfo>, Option<Bytes>), Error> {
-        let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
+        let mut backoff = Backoff::default();
+        let mut attempts = Attempts::default();
         loop {
             let routes = self.routes().current();
-            let (route, version) = (routes.route_of(&start).clone(), routes.version());
+            let route = routes.route_of(&start).clone();
+            let version = routes.version();
             drop(routes);
             let interval = Interval::new(start.clone(), route.interval.end().clone())
                 .map_err(|error| Error::definite(Reason::Internal, error.to_string()))?;
@@ -157,7 +162,8 @@ impl Coordinator {
     /// # Errors
     /// A required group did not respond in time. Locks that were already resolved stay resolved.
     pub async fn resolve_locks_in(&self, interval: &Interval, deadline: Instant) -> Result<usize, Error> {
-        let (mut from, mut left) = (Some(interval.start().clone()), 0);
+        let mut from = Some(interval.start().clone());
+        let mut left = 0;
         while let Some(start) = from {
             let (locks, next) = self.locks(start, LOCKS_PER_READ, deadline).await?;
             let within = Held::by_attempt(locks.into_iter().filter(|lock| interval.contains(&lock.key)));
@@ -180,7 +186,8 @@ impl Coordinator {
     /// write.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     pub async fn resolve_by_id(&self, id: TxnId, force: bool, deadline: Instant) -> Result<TxnStatus, Error> {
-        let (mut from, mut last) = (Some(Bytes::new()), None);
+        let mut from = Some(Bytes::new());
+        let mut last = None;
         // An unavailable group must not prevent resolving the locks in other groups.
         let mut unreachable: BTreeMap<GroupId, Error> = BTreeMap::new();
         while let Some(start) = from {

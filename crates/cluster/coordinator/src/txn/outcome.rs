@@ -111,7 +111,8 @@ impl Coordinator {
             Scope::Keyspace(_) => KeyRole::Claimed,
             Scope::RouteKeys => KeyRole::Primary,
         };
-        let (mut attempts, mut backoff) = (Attempts::default(), Backoff::default());
+        let mut attempts = Attempts::default();
+        let mut backoff = Backoff::default();
         loop {
             let routes = self.routes().current();
             match self.reader(&routes, &mut attempts, deadline).find_txn(scope, id, primary, role).await {
@@ -155,7 +156,8 @@ impl Reader<'_> {
             match self.read(&key, ReadOp::TxnStatus { id, primary: key.clone(), role }).await? {
                 ReadReply::TxnStatus(status) => return Ok((status, key)),
                 ReadReply::TxnOtherPrimary { primary } if role == KeyRole::Claimed => {
-                    (key, role) = (primary, KeyRole::Primary)
+                    key = primary;
+                    role = KeyRole::Primary;
                 }
                 other => return Err(unexpected(&other)),
             }

@@ -90,7 +90,8 @@ impl Coordinator {
             Action::Reserve => request.reserve = Some(encode_reservation(&reservation)),
             Action::Outwait => request.outwait = Some(encode_reservation(&reservation)),
         }
-        let (peers, leader) = (dispatcher.peers(), dispatcher.believed_leader(group));
+        let peers = dispatcher.peers();
+        let leader = dispatcher.believed_leader(group);
         let mut members = dispatcher.directory().members(group).to_vec();
         members.retain(|node| peers.is_connected(*node));
         members.sort_by_key(|node| Some(*node) != leader);

@@ -72,7 +72,8 @@ impl Coordinator {
                 Resolution::Resolved(verdict) => verdict,
                 pending @ Resolution::Pending(_) => return Ok(pending),
             };
-            let (txn, start_ts) = (lock.txn, lock.start_ts);
+            let txn = lock.txn;
+            let start_ts = lock.start_ts;
             let mut ended = Ok(Resolution::Resolved(verdict));
             // Resolve each route separately, so that an error on a moving route does not fail the others.
             for keys in partition_keys_by_route(&self.routes().current(), keys) {
@@ -100,7 +101,9 @@ impl Coordinator {
                     false => return Ok(Resolution::Pending(at)),
                 },
             };
-            let (txn, start_ts, primary) = (lock.txn, lock.start_ts, lock.primary.clone());
+            let txn = lock.txn;
+            let start_ts = lock.start_ts;
+            let primary = lock.primary.clone();
             let rollback = TxnRollback { txn, start_ts, primary, cause, role: KeyRole::Primary };
             let is_other_attempt = |at| matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at);
             return match self.txn_step(TxnWrite::Rollback(rollback), deadline).await {

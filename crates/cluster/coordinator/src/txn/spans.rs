@@ -22,7 +22,8 @@ pub(super) fn list(routes: &RouteMap, mutations: &[Mutation]) -> Vec<Bytes> {
     let mut spans = BTreeMap::new();
     for Mutation { key, .. } in mutations {
         let [first, last] = spans.entry(routes.route_of(key).id).or_insert([key, key]);
-        (*first, *last) = (key.min(*first), key.max(*last));
+        *first = key.min(*first);
+        *last = key.max(*last);
     }
     RemoteLocks::encode_spans(&mutations[0].key, spans.into_values())
 }

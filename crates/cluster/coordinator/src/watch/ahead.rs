@@ -35,7 +35,9 @@ impl PagesAhead {
         })?;
         let end = Some(Position::after(read.through).min(page.next.clone())).filter(|end| *end > read.from)?;
         // Newer versions arrive with the next poll.
-        let (mut events, mut bytes, newest) = (Vec::new(), 0, Timestamp::ZERO);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let newest = Timestamp::ZERO;
         for event in page.events.iter().filter(|event| (&read.from..&end).contains(&&event.position)) {
             bytes += event.bytes();
             if bytes > read.max_bytes {
@@ -56,13 +58,18 @@ mod tests {
 
     #[test]
     fn a_page_answers_only_the_part_of_a_read_that_it_covers() {
-        let (ts, observed, mut pages) = (Timestamp::from_raw, CatalogVersion(1), PagesAhead::default());
+        let ts = Timestamp::from_raw;
+        let observed = CatalogVersion(1);
+        let mut pages = PagesAhead::default();
         let read = |after, through| {
-            let (interval, from, through) = (Interval::all(), Position::after(ts(after)), ts(through));
+            let interval = Interval::all();
+            let from = Position::after(ts(after));
+            let through = ts(through);
             SpanRead { interval, observed, topic: Topic(1), from, through, previous: false, max_bytes: 200 }
         };
         let event = |at| Event { position: Position { ts: ts(at), key: "k".into() }, version: None, previous: None };
-        let (events, next) = ([3, 5, 7].map(event).into(), Position::after(ts(7)));
+        let events = [3, 5, 7].map(event).into();
+        let next = Position::after(ts(7));
         pages.insert(0, read(2, 9), SpanPage { events, next, next_bytes: 0, newest: ts(9) });
         let get = |read: SpanRead| pages.get(&read).map(|page| (page.events, page.next.resolved().raw()));
         assert_eq!(get(read(2, 9)), Some((vec![event(3), event(5)], 6)));

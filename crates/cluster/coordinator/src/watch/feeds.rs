@@ -103,7 +103,8 @@ mod tests {
 
     /// How often each of `count` idle feeds is refreshed in 90 ticks that take `elapsed` each.
     fn refreshes(count: usize, progress_s: u64, retention_s: u64, elapsed: Duration) -> usize {
-        let (mut feeds, progress) = (Feeds::new(Duration::from_secs(retention_s)), Duration::from_secs(progress_s));
+        let mut feeds = Feeds::new(Duration::from_secs(retention_s));
+        let progress = Duration::from_secs(progress_s);
         let spec = |n: usize| WatchSpec::new(KeyspaceId::DEFAULT, &Interval::point(n.to_string()), false, progress);
         let used: Vec<_> = (0..count).map(|n| feeds.get_or_insert(spec(n))).collect();
         assert_eq!(feeds.advance(elapsed, true).len(), count);

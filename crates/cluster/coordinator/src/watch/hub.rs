@@ -143,13 +143,15 @@ impl Hub {
         let mut routed_by = self.coordinator.routes().current().version();
         // Shared by a series of failed requests.
         let mut shared_deadline = None;
-        let (mut ticked_at, mut asked_at) = (Instant::now(), Instant::now());
+        let mut ticked_at = Instant::now();
+        let mut asked_at = Instant::now();
         loop {
             tokio::time::sleep(MIN_PROGRESS).await;
             let version = self.coordinator.routes().current().version();
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
             // On a standby, only the timer raises feeds, from one whole backup to the next.
-            let (is_standby, all) = (self.coordinator.is_standby(), all || self.coordinator.is_standby());
+            let is_standby = self.coordinator.is_standby();
+            let all = all || self.coordinator.is_standby();
             let elapsed = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
             let Some(due) = self.registry.lock().tick(elapsed, all) else { return };
             // However rare the refreshes are, the node must notice that it is cut off.

@@ -41,7 +41,8 @@ pub(super) struct Link {
 impl Link {
     pub(super) fn open(hub: &Arc<Hub>, group: GroupId) -> Self {
         let node = hub.coordinator.dispatcher().peers().options().node_id;
-        let (calls, (queue, queued)) = (Calls { hub: Arc::clone(hub), node, group }, mpsc::unbounded_channel());
+        let calls = Calls { hub: Arc::clone(hub), node, group };
+        let (queue, queued) = mpsc::unbounded_channel();
         let tasks = [tokio::spawn(calls.clone().poll_hints()), tokio::spawn(calls.send_batches(queued))];
         Self { queue, _tasks: tasks.map(AbortOnDropHandle::new) }
     }
@@ -68,10 +69,12 @@ struct Calls {
 
 impl Calls {
     async fn send_batches(self, mut queue: mpsc::UnboundedReceiver<Queued>) {
-        let (mut in_flight, mut next) = (FuturesUnordered::new(), None::<Queued>);
+        let mut in_flight = FuturesUnordered::new();
+        let mut next = None::<Queued>;
         loop {
             while next.is_some() && in_flight.len() < MAX_BATCHES {
-                let (mut batch, mut bytes) = (Vec::new(), 0);
+                let mut batch = Vec::new();
+                let mut bytes = 0;
                 while let Some(read) = next.take_if(|(span, _)| bytes == 0 || bytes + batch_bytes(span) <= BATCH_BYTES)
                 {
                     if !read.1.is_closed() {
@@ -108,7 +111,8 @@ impl Calls {
     }
 
     async fn poll_hints(self) {
-        let (mut last_term, mut backoff) = (0, Backoff::default());
+        let mut last_term = 0;
+        let mut backoff = Backoff::default();
         loop {
             // With `Repeat::Read`, a lost response would go unnoticed, and the wait would count as latency.
             let (term, hints, pages) = match self.call(self.poll(last_term), Repeat::Never, WATCH_POLL_WAIT * 2).await {
@@ -132,7 +136,8 @@ impl Calls {
 
     /// A local leader does not read ahead, since that would save no round trip.
     fn poll(&self, term: u64) -> ReadOp {
-        let (coordinator, node) = (&self.hub.coordinator, self.node);
+        let coordinator = &self.hub.coordinator;
+        let node = self.node;
         let is_remote = coordinator.dispatcher().believed_leader(self.group) != Some(node);
         if is_remote { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
     }

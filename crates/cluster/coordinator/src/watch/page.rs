@@ -56,7 +56,8 @@ pub(super) fn merge(parts: Vec<SpanPage>, through: Timestamp) -> SpanPage {
     let mut merged = SpanPage { events: Vec::new(), next: Position::after(through), next_bytes: 0, newest: through };
     for part in parts {
         if part.next < merged.next && guards::on(Guard::WatchWaitsForAllParts) {
-            (merged.next, merged.next_bytes) = (part.next, part.next_bytes);
+            merged.next = part.next;
+            merged.next_bytes = part.next_bytes;
         }
         merged.newest = merged.newest.max(part.newest);
         merged.events.extend(part.events);

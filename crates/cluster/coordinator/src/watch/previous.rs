@@ -51,7 +51,8 @@ pub(super) async fn complete(
     lookups: Vec<Lookup>,
     max_bytes: usize,
 ) -> Result<(), Error> {
-    let (mut waiting, ends_at) = (lookups.into_iter(), Instant::now() + PAGE_TIME);
+    let mut waiting = lookups.into_iter();
+    let ends_at = Instant::now() + PAGE_TIME;
     let mut running: FuturesOrdered<_> =
         waiting.by_ref().take(CONCURRENT_LOOKUPS).map(|lookup| look_up(hub, lookup)).collect();
     let mut bytes: usize = page.events.iter().map(Event::bytes).sum();
@@ -74,7 +75,8 @@ pub(super) async fn complete(
 
 /// Returns the size of the event at `index`.
 fn end_before(page: &mut SpanPage, index: usize) -> usize {
-    (page.next, page.next_bytes) = (page.events[index].position.clone(), page.events[index].bytes());
+    page.next = page.events[index].position.clone();
+    page.next_bytes = page.events[index].bytes();
     page.events.truncate(index);
     page.next_bytes
 }

@@ -41,7 +41,9 @@ impl Drop for Round {
 
 impl Round {
     pub(super) async fn run(self) -> Result<Arc<Page>, Error> {
-        let (mut backoff, mut failures, mut is_probe) = (Backoff::default(), 0_u32, false);
+        let mut backoff = Backoff::default();
+        let mut failures = 0_u32;
+        let mut is_probe = false;
         loop {
             let routes = self.hub.coordinator.routes().current();
             match self.attempt(Arc::clone(&routes), is_probe).await {
@@ -64,7 +66,8 @@ impl Round {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
     async fn attempt(&self, cached: Arc<RouteMap>, is_probe: bool) -> Result<Page, Error> {
         let Self { hub, feed, from, through, size } = self;
-        let (spec, deadline) = (&feed.spec, Instant::now() + READ_TIMEOUT);
+        let spec = &feed.spec;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let routes = checked_routes(&hub.coordinator, cached, spec, from.resolved(), deadline).await?;
         if routes.keyspaces().standby().is_some() {
             Box::pin(hub.coordinator.check_whole(*through, deadline)).await?;
@@ -75,11 +78,15 @@ impl Round {
             |part: &Part| if is_probe { 0 } else { size.part_bytes(parts.len(), part.stored.contains(&part.from.key)) };
         let reserved = parts.iter().map(max_bytes).sum();
         let memory = hub.reserve(reserved).await;
-        let (must_subscribe, observed) = (feed.must_subscribe.load(Relaxed), routes.version());
+        let must_subscribe = feed.must_subscribe.load(Relaxed);
+        let observed = routes.version();
         // With several parts, the round would have to call the other groups anyway.
-        let (topic, previous) = (feed.topic.with_read_ahead(parts.len() == 1), spec.previous);
+        let topic = feed.topic.with_read_ahead(parts.len() == 1);
+        let previous = spec.previous;
         let span = |part: &Part| {
-            let (interval, from, through) = (part.stored.clone(), part.from.clone(), part.through);
+            let interval = part.stored.clone();
+            let from = part.from.clone();
+            let through = part.through;
             SpanRead { interval, observed, topic, from, through, previous, max_bytes: max_bytes(part) }
         };
         let reads: Vec<_> = parts.iter().map(|part| self.read(part, span(part), must_subscribe)).collect();
@@ -108,7 +115,8 @@ impl Round {
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
     async fn recover(&self, error: &Error, routes: &RouteMap, backoff: &mut Backoff) {
-        let (coordinator, attempts) = (&self.hub.coordinator, Attempts::default());
+        let coordinator = &self.hub.coordinator;
+        let attempts = Attempts::default();
         let deadline = Instant::now() + READ_TIMEOUT;
         // These fail only at the deadline, and a watch has none.
         let _ = if error.lock.is_some() {

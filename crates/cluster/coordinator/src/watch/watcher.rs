@@ -114,7 +114,8 @@ impl Watcher {
     /// Returns to the start of a transaction that is partly consumed, and gives up all memory but the cursor.
     pub fn rewind(&mut self) {
         self.want(self.cursor.ts);
-        (self.cursor, self.last_event_ts) = (Position::after(self.resolved()), Timestamp::ZERO);
+        self.cursor = Position::after(self.resolved());
+        self.last_event_ts = Timestamp::ZERO;
         self.state = State::Idle;
     }
 
@@ -126,7 +127,8 @@ impl Watcher {
         match page.events.get(*first) {
             Some(event) => self.cursor = event.position.clone(),
             None => {
-                (self.cursor, self.size) = (page.next.clone(), page.next_size);
+                self.cursor = page.next.clone();
+                self.size = page.next_size;
                 self.state = State::Idle;
             }
         }
@@ -140,6 +142,7 @@ impl Watcher {
             // Its key may be stored under a longer prefix.
             self.size = PageSize { last_bytes: 0, first_bytes: bytes + drover_types::Marker::OVERHEAD_BYTES };
         }
-        (self.cursor, self.state) = (self.cursor.detached(), State::Idle);
+        self.cursor = self.cursor.detached();
+        self.state = State::Idle;
     }
 }

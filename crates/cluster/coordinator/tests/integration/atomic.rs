@@ -14,7 +14,8 @@ fn swap(bytes: usize) -> Request {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_swap_without_memory_for_its_response_writes_nothing() {
     let fixture = Fixture::new().await.with_catalog().await;
-    let (node, full) = (&fixture.coordinator, |_| Err(Error::definite(Reason::Overloaded, "full")));
+    let node = &fixture.coordinator;
+    let full = |_| Err(Error::definite(Reason::Overloaded, "full"));
     node.execute(drover_coordinator::keyspace::Sender::Native, swap(100_000), None, soon(), &full).await.unwrap();
     assert_eq!(
         node.execute(drover_coordinator::keyspace::Sender::Native, swap(1), None, soon(), &full)

@@ -67,10 +67,12 @@ async fn only_an_unread_key_may_have_a_newer_version() {
 async fn a_blind_write_outwaits_a_lock_and_gives_up_its_own_meanwhile() {
     for is_older in [false, true] {
         let fixture = upgraded().await;
-        let (early, late) = (fixture.now().await, fixture.now().await);
+        let early = fixture.now().await;
+        let late = fixture.now().await;
         let (ours, theirs) = if is_older { (early, late) } else { (late, early) };
         let holder = fixture.prepare(1, theirs, &["b"]).await;
-        let (coordinator, began) = (Arc::clone(&fixture.coordinator), Instant::now());
+        let coordinator = Arc::clone(&fixture.coordinator);
+        let began = Instant::now();
         let blind = request(2, ours, vec![set("z", "blind"), set("b", "blind")], &[]);
         let committing = tokio::spawn(async move { coordinator.commit(blind, soon()).await });
         std::assert_matches!(fixture.outcome(2, "z").await, TxnStatus::RolledBack { .. });
@@ -90,7 +92,8 @@ async fn a_blind_write_outwaits_a_lock_and_gives_up_its_own_meanwhile() {
 async fn a_lock_fails_a_key_that_was_read_at_once_and_a_blind_one_at_the_deadline() {
     let fixture = upgraded().await;
     fixture.prepare(1, fixture.now().await, &["b"]).await;
-    let (start_ts, writes) = (fixture.now().await, || vec![set("z", "lost"), set("b", "lost"), set("c", "lost")]);
+    let start_ts = fixture.now().await;
+    let writes = || vec![set("z", "lost"), set("b", "lost"), set("c", "lost")];
     let error = fixture.commit(request(2, start_ts, writes(), &["b"])).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::TxnConflict, false), "{error}");
     let shortly = Instant::now() + Duration::from_millis(300);
@@ -124,15 +127,21 @@ async fn blind_writes_of_the_same_keys_in_either_order_all_commit_whole() {
 async fn a_late_blind_prepare_locks_nothing_at_the_new_owner_of_its_keys() {
     let fixture = upgraded().await;
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
-    let (start_ts, mutations, blind) = (fixture.now().await, vec![set("y", "1"), set("z", "1")], vec![true; 2]);
-    let (primary, fingerprint, ttl_ms, supersedes) = ("a".into(), 0, 10_000, false);
+    let start_ts = fixture.now().await;
+    let mutations = vec![set("y", "1"), set("z", "1")];
+    let blind = vec![true; 2];
+    let primary = "a".into();
+    let fingerprint = 0;
+    let ttl_ms = 10_000;
+    let supersedes = false;
     let prepare = TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms, supersedes, mutations, blind };
     let prepare = WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)));
     fixture.begin_move().await;
     write(fixture.right(), prepare.clone()).await.unwrap();
     let commit_ts = fixture.now().await;
     // The resolution begins at a key that stays behind.
-    let (verdict, keys) = (Verdict::Committed { commit_ts }, vec!["n".into(), "z".into(), "y".into()]);
+    let verdict = Verdict::Committed { commit_ts };
+    let keys = vec!["n".into(), "z".into(), "y".into()];
     let resolve = TxnResolve { txn, start_ts, verdict, keys, primary: Some("a".into()) };
     write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Resolve(resolve)))).await.unwrap();
     fixture.fence(1).await;

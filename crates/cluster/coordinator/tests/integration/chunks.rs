@@ -19,7 +19,8 @@ async fn fixture() -> Fixture {
 async fn commit(fixture: &Fixture, id: u8, start_ts: Timestamp, sides: &[&str]) -> Result<Timestamp, Error> {
     let keys = sides.iter().flat_map(|side| (0..5_000).map(move |n| Bytes::from(format!("{side}{n:04}"))));
     let mutations = keys.map(|key| Mutation { key, update: TxnUpdate::Put { value: "large".into(), ttl_ms: None } });
-    let (request, scope) = (request(id, start_ts, mutations.collect(), &["b"]), (Sender::Native, KeyspaceId::DEFAULT));
+    let request = request(id, start_ts, mutations.collect(), &["b"]);
+    let scope = (Sender::Native, KeyspaceId::DEFAULT);
     fixture.coordinator.commit_large(scope, request, Default::default(), None, Limits::default(), soon()).await
 }
 
@@ -56,7 +57,8 @@ async fn the_sweep_finishes_a_large_commit_that_lost_its_coordinator() {
     let fixture = fixture().await;
     let start_ts = fixture.now().await;
     let txn = fixture.prepare(7, start_ts, &["a", "b", "x", "y", "z"]).await;
-    let (commit_ts, remote) = (fixture.now().await, ["a", "a", "b", "x", "z"].map(Bytes::from).to_vec());
+    let commit_ts = fixture.now().await;
+    let remote = ["a", "a", "b", "x", "z"].map(Bytes::from).to_vec();
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 0, keys: vec!["a".into()], remote };
     write(&fixture.group("a"), WriteKind::Txn(Box::new(TxnWrite::Decide(decide)))).await.unwrap();
     fixture.clock.advance(TTL * 2);

@@ -90,10 +90,12 @@ async fn a_counter_keeps_its_expiry_and_then_starts_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sum_whose_counter_expires_before_the_commit_is_not_committed() {
-    let (fixture, mut conflicts) = (upgraded().await, 0);
+    let fixture = upgraded().await;
+    let mut conflicts = 0;
     // The prepare and the commit take about one timestamp each, so the expiry falls between them in one of the rounds.
     for ahead in 0..6 {
-        let (put_at, start_ts) = (put_expiring(&fixture, "a", 50).await, fixture.now().await);
+        let put_at = put_expiring(&fixture, "a", 50).await;
+        let start_ts = fixture.now().await;
         let expire_at = Timestamp::new(put_at.physical().saturating_add_ms(50), u16::MAX);
         fixture.clock.next.store(expire_at.raw() - u64::from(ahead), Ordering::SeqCst);
         match fixture.commit(request(ahead, start_ts, vec![add("a", 1)], &["z"])).await {
@@ -117,8 +119,13 @@ async fn a_duplicate_prepare_reports_the_expiry_of_the_locked_sum() {
     let fixture = upgraded().await;
     put_expiring(&fixture, "a", 50).await;
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
-    let (start_ts, mutations, blind) = (fixture.now().await, vec![add("a", 1)], vec![true]);
-    let (primary, fingerprint, ttl_ms, supersedes) = ("z".into(), 0, 10_000, false);
+    let start_ts = fixture.now().await;
+    let mutations = vec![add("a", 1)];
+    let blind = vec![true];
+    let primary = "z".into();
+    let fingerprint = 0;
+    let ttl_ms = 10_000;
+    let supersedes = false;
     let prepare = TxnPrepare { txn, start_ts, primary, fingerprint, ttl_ms, supersedes, mutations, blind };
     let expiry =
         async || match write(&fixture.group("a"), WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare.clone())))).await {

@@ -35,7 +35,8 @@ impl World {
     /// A peer without a handler is unreachable.
     async fn start(others: [(NodeId, Option<Handler>); 2]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (peers, directory) = (pool(dir.path(), ME), Arc::new(GroupDirectory::default()));
+        let peers = pool(dir.path(), ME);
+        let directory = Arc::new(GroupDirectory::default());
         directory.set_members(GROUP, others.iter().map(|(node, _)| *node).collect());
         let mut servers = Vec::new();
         for (node, handler) in others {

@@ -55,7 +55,8 @@ async fn a_heartbeat_overtakes_queued_writes() {
     fixture.clock.advance(TTL);
     fixture.clock.held.send_replace(true);
     let mut puts = join_all((0..8).map(|_| fixture.put("b", "1"))).boxed();
-    let (group, step) = (fixture.group("a"), TxnWrite::Heartbeat(TxnHeartbeat { txn, primary: "a".into(), ttl_ms: 0 }));
+    let group = fixture.group("a");
+    let step = TxnWrite::Heartbeat(TxnHeartbeat { txn, primary: "a".into(), ttl_ms: 0 });
     let mut heartbeat = write(&group, WriteKind::Txn(Box::new(step))).boxed();
     assert!((&mut puts).now_or_never().is_none() && (&mut heartbeat).now_or_never().is_none());
     fixture.clock.held.send_replace(false);
@@ -91,7 +92,8 @@ async fn a_prepare_in_chunks_commits_or_rolls_back_as_a_whole() {
     let fixture = Fixture::with(options, GroupOptions::default()).await;
     let keys = ["a", "b", "c", "d", "e", "f", "y", "z"];
     let all = |value| keys.map(|key| set(key, value)).to_vec();
-    let (start_ts, entries) = (fixture.now().await, *fixture.clock.asked.borrow());
+    let start_ts = fixture.now().await;
+    let entries = *fixture.clock.asked.borrow();
     fixture.commit(request(1, start_ts, all("1"), &[])).await.unwrap();
     assert!(*fixture.clock.asked.borrow() - entries > keys.len(), "each key has its own entry");
     fixture.unlocked().await;
@@ -112,7 +114,8 @@ async fn range_validations_take_turns() {
     for (id, key) in [(1, "a"), (2, "z")] {
         let mut commit = request(id, fixture.now().await, vec![set(key, "1")], &[]);
         commit.reads.intervals.push(side(LEFT));
-        let (turn, mut committed) = (validating.acquire().await.unwrap(), fixture.commit(commit).boxed());
+        let turn = validating.acquire().await.unwrap();
+        let mut committed = fixture.commit(commit).boxed();
         assert!(tokio::time::timeout_at(shortly().into(), &mut committed).await.is_err(), "{key}");
         drop(turn);
         committed.await.unwrap();

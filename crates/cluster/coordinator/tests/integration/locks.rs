@@ -103,8 +103,8 @@ async fn a_refresh_waits_for_the_lock_of_a_later_transaction_and_sees_what_it_co
         let holder = fixture.prepare(id, later, &["a"]).await;
         let first = fixture.now().await;
         let mut counted = fixture.counting();
-        let (coordinator, commit) =
-            (Arc::clone(&fixture.coordinator), request(id + 1, start_ts, vec![set("z", "1")], &["a"]));
+        let coordinator = Arc::clone(&fixture.coordinator);
+        let commit = request(id + 1, start_ts, vec![set("z", "1")], &["a"]);
         let mut waiting = tokio::spawn(async move { coordinator.commit(commit, soon()).await });
         // The waiter fetches its commit timestamp, then another timestamp each time it hits the lock.
         let early = tokio::select! {
@@ -165,7 +165,8 @@ async fn single_key_writes_wait_for_a_lock_without_registering_as_pending() {
         let start_ts = fixture.now().await;
         let holder = fixture.prepare(id, start_ts, &["a"]).await;
         // The write waits until its deadline and never reaches the log.
-        let (before, asked) = (fixture.locks_and_entries(), *fixture.clock.asked.borrow());
+        let before = fixture.locks_and_entries();
+        let asked = *fixture.clock.asked.borrow();
         let shortly = Instant::now() + Duration::from_millis(50);
         let error = fixture.coordinator.handle(kind.clone(), shortly).await.unwrap_err();
         assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{kind:?}: {error}");
@@ -175,7 +176,8 @@ async fn single_key_writes_wait_for_a_lock_without_registering_as_pending() {
             assert_eq!(*fixture.clock.asked.borrow(), asked, "{kind:?}");
         }
         let mut counted = fixture.counting();
-        let (coordinator, waiting) = (Arc::clone(&fixture.coordinator), kind.clone());
+        let coordinator = Arc::clone(&fixture.coordinator);
+        let waiting = kind.clone();
         let waiting = tokio::spawn(async move { coordinator.handle(waiting, soon()).await });
         // The lock rejected the write, and the coordinator fetches a timestamp to check its expiry.
         counted.wait_for(|count| *count >= 1).await.unwrap();
@@ -201,7 +203,8 @@ async fn a_single_group_commit_waits_for_locks_and_takes_none() {
     let error = fixture.coordinator.commit(blind(8), shortly).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{error}");
     let mut counted = fixture.counting();
-    let (coordinator, waiting) = (Arc::clone(&fixture.coordinator), blind(9));
+    let coordinator = Arc::clone(&fixture.coordinator);
+    let waiting = blind(9);
     let waiting = tokio::spawn(async move { coordinator.commit(waiting, soon()).await });
     counted.wait_for(|count| *count >= 1).await.unwrap();
     *fixture.clock.hook.lock() = None;
@@ -216,8 +219,8 @@ async fn a_single_group_commit_waits_for_locks_and_takes_none() {
     assert_eq!(fixture.commit(again).await, Ok(blind_ts), "the recorded outcome ignores newer locks");
     // A transaction that read the key also waits, and then conflicts.
     let mut counted = fixture.counting();
-    let (coordinator, waiting) =
-        (Arc::clone(&fixture.coordinator), request(11, start_ts, vec![set("b", "lost")], &["a"]));
+    let coordinator = Arc::clone(&fixture.coordinator);
+    let waiting = request(11, start_ts, vec![set("b", "lost")], &["a"]);
     let waiting = tokio::spawn(async move { coordinator.commit(waiting, soon()).await });
     counted.wait_for(|count| *count >= 1).await.unwrap();
     *fixture.clock.hook.lock() = None;
@@ -275,7 +278,8 @@ async fn an_unavailable_group_does_not_block_the_lock_sweep() {
 async fn a_lock_holder_does_not_wait_for_an_unavailable_group() {
     let fixture = Fixture::new().await;
     // Keys from "zz" on belong to an unreachable group.
-    let (away, routes) = (GroupId(9), fixture.coordinator.routes());
+    let away = GroupId(9);
+    let routes = fixture.coordinator.routes();
     fixture.coordinator.dispatcher().directory().set_members(away, vec![NodeId(2)]);
     let whole = routes.current().route_of(b"zz").clone();
     let part = |id, start: &'static str, end, group| {
@@ -339,14 +343,16 @@ async fn a_decision_retried_after_a_move_leaves_no_locks() {
         issued_tx.send_replace(Some(at));
         held.clone().cancelled_owned().boxed()
     });
-    let (coordinator, commit) = (Arc::clone(&fixture.coordinator), request(7, start_ts, mutations.clone(), &[]));
+    let coordinator = Arc::clone(&fixture.coordinator);
+    let commit = request(7, start_ts, mutations.clone(), &[]);
     let committing = tokio::spawn(async move { coordinator.commit(commit, soon()).await });
     let commit_ts = issued.wait_for(Option::is_some).await.unwrap().unwrap();
     *fixture.clock.hook.lock() = None;
     let TxnStatus::Prepared { attempt, .. } = fixture.status(7, "y").await else { panic!("it is not prepared") };
     let txn = TxnRef { id: TxnId([7; 16]), attempt };
     let fingerprint = drover_fsm::txn_fingerprint(start_ts, &mutations);
-    let (keys, remote) = (vec!["y".into(), "n".into()], vec!["a".into()]);
+    let keys = vec!["y".into(), "n".into()];
+    let remote = vec!["a".into()];
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote };
     let decided = write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Decide(decide)))).await;
     assert_eq!(decided, Ok(Outcome::TxnCommitted { commit_ts }));
@@ -447,7 +453,8 @@ async fn thousands_of_committed_locks_resolve_in_few_entries() {
     let txn = fixture.prepare_many(7, start_ts, &keys).await;
     let commit_ts = fixture.now().await;
     // The coordinator dies after the commit point, leaving the remote locks and their keys in the record.
-    let (keys, remote) = (keys[0].clone(), keys[1].clone());
+    let remote = keys[1].clone();
+    let keys = keys[0].clone();
     let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint: 0, keys, remote };
     write(&fixture.groups[&LEFT], WriteKind::Txn(Box::new(TxnWrite::Decide(decide)))).await.unwrap();
     let (locks, before) = fixture.locks_and_entries();
@@ -503,12 +510,15 @@ async fn all_rows(fixture: &Fixture) -> Result<u64, Error> {
 async fn a_commit_in_one_group_conflicts_once_the_lock_on_a_key_that_it_read_changes_hands() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
-    let (first, group) = (fixture.prepare(7, start_ts, &["a"]).await, fixture.group("a"));
+    let first = fixture.prepare(7, start_ts, &["a"]).await;
+    let group = fixture.group("a");
     // The waiting commit takes a timestamp to see whether the lock has expired.
     fixture.on_timestamp(move |_| {
         let release =
             TxnResolve { txn: first, start_ts, verdict: Verdict::RolledBack, keys: vec!["a".into()], primary: None };
-        let (txn, primary, mutations) = (TxnRef { id: TxnId([8; 16]), ..first }, "a".into(), vec![set("a", "")]);
+        let txn = TxnRef { id: TxnId([8; 16]), ..first };
+        let primary = "a".into();
+        let mutations = vec![set("a", "")];
         let lock = TxnPrepare {
             txn,
             start_ts,

@@ -33,7 +33,8 @@ const KEYS: [&str; 4] = ["a", "k", "m", "z"];
 
 fn route(id: u64, group: GroupId, start: &'static str, end: Option<&'static str>) -> Route {
     let end = end.map_or(End::Unbounded, |end| End::Key(end.into()));
-    let (interval, shard) = (Interval::new(start, end).unwrap(), ShardId(group.0));
+    let interval = Interval::new(start, end).unwrap();
+    let shard = ShardId(group.0);
     Route { id: RouteId(id), interval, group, shard, state: RouteState::Active }
 }
 
@@ -252,7 +253,8 @@ async fn a_misrouted_request_waits_for_a_newer_map_from_the_feeder() {
         };
         let (answer, ()) = tokio::join!(world.handle(request.clone(), TIMEOUT), feeding);
         assert_eq!(answer.unwrap(), expect, "{request:?}");
-        let (first, last) = (world.asked()[0], *world.asked().last().unwrap());
+        let first = world.asked()[0];
+        let last = *world.asked().last().unwrap();
         assert_eq!((first.1, last.1), (OLD, NEW), "{request:?}");
     }
 }

@@ -49,7 +49,8 @@ async fn a_transaction_commits_by_its_not_after_or_never() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_snapshot_counts_without_writes() {
     let fixture = Fixture::new().await;
-    let (before, start_ts) = (fixture.now().await, fixture.now().await);
+    let before = fixture.now().await;
+    let start_ts = fixture.now().await;
     for (not_after, expected) in [(start_ts, Ok(start_ts)), (before, Err(Reason::TxnConflict))] {
         assert_eq!(commit_by(&fixture, request(1, start_ts, vec![], &["a"]), not_after).await, expected);
     }

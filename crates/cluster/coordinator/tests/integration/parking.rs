@@ -68,8 +68,8 @@ async fn a_fenced_write_waits_and_succeeds_when_the_fence_is_lifted() {
     fixture.begin_move().await;
     fixture.publish_route(RIGHT, false);
     // Whether the coordinator learns of the fence early, learns of it late, and learns that it was lifted.
-    let (mut epoch, updates) =
-        (1, [(true, false, true), (false, true, true), (true, false, false), (false, false, false)]);
+    let mut epoch = 1;
+    let updates = [(true, false, true), (false, true, true), (true, false, false), (false, false, false)];
     for (id, (early, late, lifted)) in (10..).step_by(10).zip(updates) {
         for mut request in writes(id) {
             if let Request::Commit(commit) = &mut request {
@@ -365,9 +365,11 @@ async fn handed_over(hold_arriving: Duration) -> (Fixture, CatalogVersion) {
 
 /// Sends a read and a write of the range directly to the left group.
 fn send_to_target(fixture: &Fixture, version: CatalogVersion, deadline: Instant) -> [JoinHandle<Result<(), Error>>; 2] {
-    let (left, op) = (Arc::clone(fixture.left()), ReadOp::Get { key: "z".into(), read_ts: None });
+    let left = Arc::clone(fixture.left());
+    let op = ReadOp::Get { key: "z".into(), read_ts: None };
     let read = async move { left.serve_read(op, Some(version), None, deadline).await.map(|_| ()) };
-    let (left, kind) = (Arc::clone(fixture.left()), WriteKind::Delete { key: "z".into() });
+    let left = Arc::clone(fixture.left());
+    let kind = WriteKind::Delete { key: "z".into() };
     let op = WriteOp { kind, observed_version: Some(version), idempotency: None };
     let write = async move { left.serve_write(op, deadline).await.map(|_| ()) };
     [tokio::spawn(read), tokio::spawn(write)]

@@ -34,7 +34,8 @@ async fn a_range_delete_batch_is_settled_by_its_start_key_or_cursor() {
     assert!(cursor.is_some(), "the first batch ends with its group");
     assert_eq!(fixture.delete(cursor.clone(), "second").await, None);
     for (name, cursor, expect) in [("first", None, 1), ("second", cursor, 2)] {
-        let (key, not_after) = (Bytes::new(), Timestamp::MAX);
+        let key = Bytes::new();
+        let not_after = Timestamp::MAX;
         let settle = Request::Settle {
             key,
             cursor,

@@ -49,10 +49,14 @@ async fn a_change_between_refresh_and_commit_timestamp_is_noticed() {
 async fn a_snapshot_read_during_a_commit_is_repeatable() {
     let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
-    let (right, clock, seen) = (fixture.group("z"), Arc::clone(&fixture.clock), Arc::new(Mutex::new(Vec::new())));
+    let right = fixture.group("z");
+    let clock = Arc::clone(&fixture.clock);
+    let seen = Arc::new(Mutex::new(Vec::new()));
     let notes = Arc::clone(&seen);
     fixture.on_timestamp(move |_| {
-        let (right, clock, notes) = (Arc::clone(&right), Arc::clone(&clock), Arc::clone(&notes));
+        let right = Arc::clone(&right);
+        let clock = Arc::clone(&clock);
+        let notes = Arc::clone(&notes);
         async move {
             let at = clock.issue(1);
             let value = read(&right, "z", at).await;
@@ -233,7 +237,8 @@ async fn a_lock_holder_never_waits_for_a_fence() {
     let interval = Interval::new("x", End::Unbounded).unwrap();
     move_step(&right, 1, MoveStep::ArmMigration { interval, target: GroupId(9) }).await;
     move_step(&right, 1, MoveStep::ApplyWriteFence).await;
-    let (coordinator, start_ts) = (Arc::clone(&fixture.coordinator), fixture.now().await);
+    let coordinator = Arc::clone(&fixture.coordinator);
+    let start_ts = fixture.now().await;
     let both = request(7, start_ts, vec![set("a", "both"), set("z", "both")], &[]);
     let committing = tokio::spawn(async move { coordinator.commit(both, soon()).await });
     // A fence on the left group would now wait for the lock on "a", as would a write to that key.
@@ -266,15 +271,18 @@ async fn heartbeats_keep_the_locks_of_a_slow_commit_alive() {
     let options = CoordinatorOptions { txn_lock_ttl: ttl, ..CoordinatorOptions::default() };
     let fixture = Fixture::with(options, GroupOptions::default()).await;
     let start_ts = fixture.now().await;
-    let (clock, coordinator) = (Arc::clone(&fixture.clock), Arc::clone(&fixture.coordinator));
-    let (first, (waits, waiting)) = (AtomicBool::new(true), tokio::sync::oneshot::channel());
+    let clock = Arc::clone(&fixture.clock);
+    let coordinator = Arc::clone(&fixture.coordinator);
+    let first = AtomicBool::new(true);
+    let (waits, waiting) = tokio::sync::oneshot::channel();
     let waits = Mutex::new(Some(waits));
     fixture.on_timestamp(move |_| {
         // Both locks are held. Only the first timestamp request comes from the commit.
         if !first.swap(false, Ordering::SeqCst) {
             return std::future::ready(()).boxed();
         }
-        let (clock, coordinator) = (Arc::clone(&clock), Arc::clone(&coordinator));
+        let clock = Arc::clone(&clock);
+        let coordinator = Arc::clone(&coordinator);
         let reader = Arc::clone(&coordinator);
         let get = Request::Get { key: "a".into(), options: ReadOptions::default() };
         let reading = tokio::spawn(async move { reader.handle(get, soon()).await });

@@ -64,7 +64,8 @@ async fn eventually(holds: impl Fn() -> bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn events_of_any_size_arrive_once_and_in_order() {
     let fixture = Fixture::new().await;
-    let (hub, mut expect) = (hub(&fixture), Vec::new());
+    let hub = hub(&fixture);
+    let mut expect = Vec::new();
     let mut live = watch(&hub, Interval::all(), None).await;
     let start = live.resolved();
     // The large values exceed the hub's whole memory.
@@ -75,7 +76,8 @@ async fn events_of_any_size_arrive_once_and_in_order() {
         let at = fixture.commit(request(id, fixture.now().await, mutations, &[])).await.unwrap();
         expect.extend(keys.map(|key| (at, key, bytes)));
     }
-    let (end, walks) = (fixture.now().await, || fixture.left().options().watch.walks());
+    let end = fixture.now().await;
+    let walks = || fixture.left().options().watch.walks();
     let events = until(&mut live, end).await;
     let seen = events.iter().cloned().map(|one| (one.position.ts, one.position.key, one.version.unwrap().value.len()));
     assert!(seen.eq(expect));
@@ -90,8 +92,8 @@ async fn events_of_any_size_arrive_once_and_in_order() {
 async fn a_transaction_whose_coordinator_stopped_arrives_whole() {
     let fixture = Fixture::new().await;
     let hub = hub(&fixture);
-    let (mut all, mut other) =
-        (watch(&hub, Interval::all(), None).await, watch(&hub, Interval::point("y"), None).await);
+    let mut all = watch(&hub, Interval::all(), None).await;
+    let mut other = watch(&hub, Interval::point("y"), None).await;
     let start_ts = fixture.now().await;
     let txn = fixture.prepare(7, start_ts, &["a", "z"]).await;
     let commit_ts = fixture.now().await;
@@ -115,7 +117,8 @@ async fn a_transaction_whose_coordinator_stopped_arrives_whole() {
 async fn a_move_neither_repeats_nor_loses_events_and_an_expired_value_is_not_previous() {
     let fixture = Fixture::new().await;
     let hub = hub(&fixture);
-    let (mut current, mut behind) = (watch(&hub, Interval::all(), None).await, watch(&hub, moving(), None).await);
+    let mut current = watch(&hub, Interval::all(), None).await;
+    let mut behind = watch(&hub, moving(), None).await;
     write(fixture.right(), WriteKind::Put { key: "y".into(), value: "1".into(), ttl_ms: Some(5) }).await.unwrap();
     let mut events = until(&mut current, fixture.now().await).await;
     fixture.clock.advance(Duration::from_millis(5));
@@ -167,7 +170,8 @@ async fn hints_alone_or_the_timer_alone_deliver_and_nothing_runs_after_the_last_
 #[tokio::test(flavor = "multi_thread")]
 async fn watchers_at_one_position_share_a_round() {
     let fixture = Fixture::new().await;
-    let (hub, start_ts) = (hub(&fixture), fixture.now().await);
+    let hub = hub(&fixture);
+    let start_ts = fixture.now().await;
     // The lock keeps the round in flight until all have joined it.
     let txn = fixture.prepare(7, start_ts, &["a"]).await;
     let commit_ts = fixture.now().await;

@@ -98,9 +98,11 @@ async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
                 _ = fixture.coordinator.abort_txn(KeyspaceId::DEFAULT, ID, "a".into(), first_use, soon()).await.unwrap()
             }
         }
-        let (between, start_ts) = (fixture.now().await, fixture.now().await);
+        let between = fixture.now().await;
+        let start_ts = fixture.now().await;
         let txn = TxnRef { id: ID, attempt: Attempt { number: 1, coordinator: 1 } };
-        let (primary, mutations) = ("a".into(), vec![set("z", "2")]);
+        let primary = "a".into();
+        let mutations = vec![set("z", "2")];
         let lock = TxnPrepare {
             txn,
             start_ts,
@@ -114,7 +116,8 @@ async fn a_record_that_has_decided_a_lock_outlasts_the_holders_snapshot() {
         write(&fixture.group("z"), WriteKind::Txn(Box::new(TxnWrite::Prepare(lock)))).await.unwrap();
         assert_eq!(fixture.coordinator_value("z", fixture.now().await).await, None);
         let is_collected = |horizon| {
-            let (group, mut due) = (fixture.group("a"), DueRecords::new(RecordClass::Finished));
+            let group = fixture.group("a");
+            let mut due = DueRecords::new(RecordClass::Finished);
             assert!(due.has_page(group.fsm(), horizon), "a new list starts with a scan");
             let removal = due.next_removal(group.fsm(), horizon).unwrap();
             matches!(removal, Some(Command::RemoveTxnRecords(names)) if names.iter().any(|name| !name.marker))
@@ -140,7 +143,8 @@ async fn a_refused_retry_is_acknowledged_only_if_its_own_mutations_committed() {
         let first = request(id, start_ts, vec![set("a", "1")], &[]);
         // The first attempt applies after the retry's conflict, and before its rollback.
         fixture.clock.held.send_replace(true);
-        let (mut retry, mut asked) = (Box::pin(fixture.commit(retry)), fixture.clock.asked.subscribe());
+        let mut retry = Box::pin(fixture.commit(retry));
+        let mut asked = fixture.clock.asked.subscribe();
         tokio::select! {
             result = &mut retry => panic!("{result:?} without a timestamp"),
             _ = asked.changed() => {}

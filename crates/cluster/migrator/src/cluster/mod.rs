@@ -199,7 +199,8 @@ impl Cluster {
     /// Opens an export on one replica and waits for its first chunk.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn open_export(&self, node: NodeId, request: &ExportRequest) -> Result<(NodeId, Chunks), Error> {
-        let (message, deadline) = (encode_export(request), Instant::now() + FIRST_CHUNK_TIMEOUT);
+        let message = encode_export(request);
+        let deadline = Instant::now() + FIRST_CHUNK_TIMEOUT;
         let opening = async {
             let mut chunks = match node == self.parts.node {
                 true => self.parts.here.export(message),
@@ -280,7 +281,8 @@ impl Cluster {
     /// The node to send to in order to reach `node`. Without a direct connection, rotates through the connected
     /// replicas, which forward the request.
     fn next_hop(&self, node: NodeId, replicas: &[NodeId], turn: usize) -> NodeId {
-        let (me, peers) = (self.parts.node, &self.parts.peers);
+        let me = self.parts.node;
+        let peers = &self.parts.peers;
         if node == me || peers.is_connected(node) {
             return node;
         }
@@ -324,7 +326,8 @@ impl Cluster {
     fn reachable_first(&self, group: GroupId, prefer: Prefer, lag: &Lag) -> Vec<NodeId> {
         let dispatcher = self.parts.coordinator.dispatcher();
         let members = dispatcher.directory().members(group).to_vec();
-        let (me, peers) = (self.parts.node, &self.parts.peers);
+        let me = self.parts.node;
+        let peers = &self.parts.peers;
         let reachable = |node| node == me || peers.is_connected(node) && !peers.is_leaving(node);
         in_order(members, prefer, me, dispatcher.believed_leader(group), reachable, lag)
     }

@@ -85,7 +85,8 @@ impl NodeService for Peer {
             self.nodes.hedged.notify_one();
             return stream::pending().boxed();
         }
-        let (nodes, rows) = (Arc::clone(&self.nodes), ChunkRows::Tracked { from: 0, to: 0, rows: Vec::new() });
+        let nodes = Arc::clone(&self.nodes);
+        let rows = ChunkRows::Tracked { from: 0, to: 0, rows: Vec::new() };
         let chunk = Chunk { armed_at: self.node.0, rows, close: None };
         let exported = encode_exported(&Exported { chunk, done: true, change: RowChecksum::default(), listed: 0 });
         let once_hedged = async move {
@@ -150,7 +151,8 @@ impl Fixture {
         };
         let nodes = Arc::new(Nodes { leader: Mutex::new(PEERS[0]), known, ..Nodes::default() });
         let peer = |node| Arc::new(Peer { node, nodes: Arc::clone(&nodes) });
-        let (peers, stop) = (pool(ME), CancellationToken::new());
+        let peers = pool(ME);
+        let stop = CancellationToken::new();
         for node in PEERS {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             peers.set_address(node, &listener.local_addr().unwrap().to_string());
@@ -166,7 +168,9 @@ impl Fixture {
         }
         let directory = Arc::new(GroupDirectory::default());
         directory.set_members(GROUP, PEERS.into());
-        let (group, shard, state) = (GROUP, ShardId(1), RouteState::Active);
+        let group = GROUP;
+        let shard = ShardId(1);
+        let state = RouteState::Active;
         let route = Route { id: RouteId(1), interval: Interval::all(), group, shard, state };
         let routes = RouteCache::new(RouteMap::new(CatalogVersion::FIRST, vec![route]).unwrap());
         let dispatcher = Arc::new(Dispatcher::new(ME, directory, Arc::clone(&peers), routes));
@@ -250,7 +254,8 @@ async fn a_slow_export_is_hedged_and_the_first_response_wins() {
 fn order(prefer: Prefer, me: u64, leader: Option<u64>, lost: &[u64], lagging: &[u64]) -> Vec<u64> {
     let began = Instant::now();
     let lag = lagging.iter().zip(0..).map(|(node, n)| (NodeId(*node), began + Duration::from_secs(n))).collect();
-    let (nodes, reachable) = ([1, 2, 3].map(NodeId).into(), |node: NodeId| !lost.contains(&node.0));
+    let nodes = [1, 2, 3].map(NodeId).into();
+    let reachable = |node: NodeId| !lost.contains(&node.0);
     in_order(nodes, prefer, NodeId(me), leader.map(NodeId), reachable, &lag).iter().map(|node| node.0).collect()
 }
 

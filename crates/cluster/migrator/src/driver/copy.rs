@@ -51,7 +51,9 @@ impl Driver {
         now: Instant,
     ) {
         if job.phase != JobPhase::Backfill || job.paused {
-            (state.limit, state.round, state.falls_behind) = (None, None, false);
+            state.limit = None;
+            state.round = None;
+            state.falls_behind = false;
         }
         if let (Some((before, began)), Some(tracker_progress)) = (state.round.take(), observation.tracker_progress()) {
             let round = tracker_progress.since(&before, now.saturating_duration_since(began));
@@ -134,9 +136,11 @@ impl Driver {
         };
         let armed_at = source.job.armed_at;
         let fence_left = fence_limit(max_pause(job)).saturating_sub(measures.fenced_for(Instant::now().into()));
-        let (cluster, options) = (&self.cluster, &self.options);
+        let cluster = &self.cluster;
+        let options = &self.options;
         let interrupted = job_changed(job, catalog.clone());
-        let (listed, board) = (TrackerSize::of(&source.job), self.cluster.directory().jobs());
+        let listed = TrackerSize::of(&source.job);
+        let board = self.cluster.directory().jobs();
         let live = Mutex::new(LiveRound { listed, imported_bytes: import.bytes, limit: &mut state.limit });
         let is_urgent = &|| *live.lock().limit == Some(options.slowest_writers);
         let round = Round { cluster, options, job, armed_at, rows, close, rate, end, prefer, lag, is_urgent };

@@ -85,7 +85,8 @@ impl Driver {
             notified => notified?,
         }
         measures.recorded();
-        let (pause_ms, max_pause_ms) = (pause.write_us / 1_000, job.options.max_pause_ms);
+        let pause_ms = pause.write_us / 1_000;
+        let max_pause_ms = job.options.max_pause_ms;
         if pause_ms > max_pause_ms.into() {
             tracing::info!(job = %job.id, pause_ms, max_pause_ms, "a fence exceeded the move's maximum pause");
         }

@@ -89,7 +89,8 @@ impl Driver {
                 Err(error) => {
                     tracing::debug!(job = %self.job, %error, "job step failed; retrying");
                     // An interrupted round is not a valid sample of the write rate.
-                    (state.round, state.carryover.export) = (None, None);
+                    state.round = None;
+                    state.carryover.export = None;
                     state.failing = Some(error.to_string());
                     self.report_wait(error.to_string());
                     if state.measures.holds() { FENCED_BACKOFF } else { BACKOFF }
@@ -138,7 +139,8 @@ impl Driver {
         }
         state.note_long_backlog(observation.tracker_progress());
         if job.phase != JobPhase::Backfill || job.paused {
-            (state.left_before, state.deferral) = (None, Deferral::default());
+            state.left_before = None;
+            state.deferral = Deferral::default();
         }
         let observed = observation.observed(job, &state.measures, state.left_before, &self.options, now.into());
         let step = next_step(job, &observed);

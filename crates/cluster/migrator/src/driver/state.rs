@@ -105,7 +105,9 @@ impl DriverState {
     /// catch-up rounds have stopped helping; assuming so would copy that backlog under the fence. The wait is also
     /// deliberate, so it does not count as a failing step.
     pub(super) fn fence_deferred(&mut self) {
-        (self.left_before, self.probed_at, self.failing) = (None, None, None);
+        self.left_before = None;
+        self.probed_at = None;
+        self.failing = None;
     }
 
     /// Times a finished copy that an `obstacle` keeps from its fence. Returns for how long, if one does so now.
@@ -158,8 +160,11 @@ mod tests {
 
     #[test]
     fn a_job_that_keeps_missing_its_pause_fails_although_it_fits_now_and_then() {
-        let (began, options, seen) = (Instant::now(), MigratorOptions::default(), Observation::default());
-        let (mut state, mut job) = (DriverState::default(), job(1, JobPhase::Backfill));
+        let began = Instant::now();
+        let options = MigratorOptions::default();
+        let seen = Observation::default();
+        let mut state = DriverState::default();
+        let mut job = job(1, JobPhase::Backfill);
         job.base = Some(BaseChecksum { armed_at: 1, hash: 0, rows: 0 });
         // Columns: the minute, the budget, the latency of a commit, and whether the job fails.
         for (minute, budget_ms, commit_ms, fails) in [
@@ -170,7 +175,8 @@ mod tests {
             (20, 200, 50, false),
             (22, 200, 50, true),
         ] {
-            let (now, step) = (began + Duration::from_secs(60 * minute), JobStep::CopyTracked { close: false });
+            let now = began + Duration::from_secs(60 * minute);
+            let step = JobStep::CopyTracked { close: false };
             job.options.max_pause_ms = budget_ms;
             (0..20).for_each(|_| state.measures.committed(Duration::from_millis(commit_ms)));
             state.track_miss(&job, seen.obstacle(&job, &state.measures), now);
@@ -181,7 +187,8 @@ mod tests {
 
     #[test]
     fn slower_commits_defer_the_fence_unless_writers_are_throttled() {
-        let (ms, mut state) = (Duration::from_millis, DriverState::default());
+        let ms = Duration::from_millis;
+        let mut state = DriverState::default();
         for took in [9, 2, 17, 9] {
             state.measures.committed(ms(took));
         }

@@ -42,14 +42,16 @@ impl Driver {
                 self.step(job, job.target, prepare.ok_or_else(|| missing_state(job))?).await?;
             }
             JobStep::Arm => {
-                let (interval, target) = (job.interval.clone(), job.target);
+                let interval = job.interval.clone();
+                let target = job.target;
                 self.step(job, job.source, MoveStep::ArmMigration { interval, target }).await?;
             }
             JobStep::CopyVersions => self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?,
             JobStep::CopyRecords => self.copy(job, observation, Some(RowKind::Record), false, state, catalog).await?,
             JobStep::CopyTracked { close } => self.copy(job, observation, None, close, state, catalog).await?,
             JobStep::Scan => {
-                let (armed_at, began) = (source(job, observation)?.job.armed_at, Instant::now());
+                let armed_at = source(job, observation)?.job.armed_at;
+                let began = Instant::now();
                 let computing = self.cluster.checksum(job.source, job.id, armed_at, began + CHECKSUM_TIMEOUT).boxed();
                 let checksum = tokio::select! {
                     biased;

@@ -40,7 +40,8 @@ impl Steps<'_> {
     /// Copies the chunk at `from`, and returns the start of the next. Chunks must be written one after the other: a
     /// dual read trusts any version in the primary, so a key's newer versions must be there first.
     async fn copy_chunk(&self, from: Option<CopyCursor>) -> Result<Option<CopyCursor>, Error> {
-        let (fallback, primary) = (self.fallback_keys(), KeyMapping::new("", self.primary.start().clone()));
+        let fallback = self.fallback_keys();
+        let primary = KeyMapping::new("", self.primary.start().clone());
         let mut query =
             self.history(self.fallback()?)?.page(0, pacing::chunk_bytes(self.driver.options, self.record.options));
         query.cursor = from.as_ref().map(|(key, commit_ts)| ChangesCursor::new(fallback.route_key(key), *commit_ts));
@@ -94,12 +95,14 @@ impl Steps<'_> {
 
     async fn summarize(&self, side: Interval, summary: Summary, combine: fn(u64, u64) -> u64) -> Result<u64, Error> {
         let reports = summary != Summary::RecordBound && self.record.tries.last_error != MISMATCH;
-        let (mut query, mut total, mut reported) =
-            (self.history(side)?.page(0, CHECKSUM_PAGE_BYTES), 0, Instant::now());
+        let mut query = self.history(side)?.page(0, CHECKSUM_PAGE_BYTES);
+        let mut total = 0;
+        let mut reported = Instant::now();
         loop {
             let began = Instant::now();
             let (value, cursor) = self.requests.summarize(&query, summary).await?;
-            (total, query.cursor) = (combine(total, value), cursor);
+            total = combine(total, value);
+            query.cursor = cursor;
             if query.cursor.is_none() {
                 return Ok(total);
             }
@@ -112,7 +115,8 @@ impl Steps<'_> {
     }
 
     async fn rest(&self, bytes: u64, worked: Duration, is_moving: bool) {
-        let (id, options) = (self.record.keyspace.id, self.driver.options);
+        let id = self.record.keyspace.id;
+        let options = self.driver.options;
         self.driver.wait(id, |record| pacing::rest(options, record.options, bytes, worked, is_moving)).await;
     }
 }

@@ -60,7 +60,8 @@ pub(crate) fn drive<'a>(cluster: &'a Cluster, options: &'a MigratorOptions, grou
     let driver =
         Driver { cluster, options, catalog: catalog.clone(), copies: Semaphore::new(options.jobs_at_once.max(1)) };
     async move {
-        let (mut running, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut running = BTreeSet::new();
+        let mut tasks = FuturesUnordered::new();
         loop {
             let known = Arc::clone(&catalog.borrow_and_update());
             let keyspaces = known.keyspaces().map(|record| Task::Keyspace(record.keyspace.id));

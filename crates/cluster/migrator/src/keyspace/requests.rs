@@ -190,7 +190,8 @@ impl Requests<'_> {
 
     /// Waits until no transaction that started up to `started_by` has a lock in `interval`.
     pub(super) async fn drain(&self, interval: &Interval, started_by: Timestamp) -> Result<(), Error> {
-        let (deadline, mut poll) = (Instant::now() + TIMEOUT, POLL);
+        let deadline = Instant::now() + TIMEOUT;
+        let mut poll = POLL;
         while let Some(lock) = self.find_lock(interval, started_by).await? {
             if Instant::now() >= deadline {
                 return Err(Error::definite(Reason::Locked, format!("transaction {} holds a lock", lock.txn.id)));

@@ -69,7 +69,8 @@ pub(super) struct Steps<'a> {
 
 impl<'a> Steps<'a> {
     pub(super) fn new(driver: &'a Driver<'a>, catalog: &'a Catalog, id: u32) -> Option<Self> {
-        let (record, primary) = (catalog.keyspace(id)?, catalog.routes()?.keyspaces().primary(id)?);
+        let record = catalog.keyspace(id)?;
+        let primary = catalog.routes()?.keyspaces().primary(id)?;
         let requests = Requests { driver, subject: Subject::Keyspace { id, version: record.keyspace.version } };
         Some(Self { driver, requests, record, primary })
     }

@@ -31,9 +31,11 @@ impl Round<'_> {
     /// Returns `None` once the export has ended.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: paces the copy")]
     pub(super) async fn build_table(&self, chunks: &mut Chunks) -> Result<Option<Table>, Error> {
-        let (began, full) = (Instant::now(), self.options.chunk_bytes as u64 * CHUNKS_PER_FILE);
+        let began = Instant::now();
+        let full = self.options.chunk_bytes as u64 * CHUNKS_PER_FILE;
         let mut builder = TableBuilder::new(self.job.shard, self.job.interval.clone()).map_err(failed)?;
-        let (mut marks, mut end) = (Vec::new(), Stream::default());
+        let mut marks = Vec::new();
+        let mut end = Stream::default();
         while let Some(exported) = next_chunk(chunks).await? {
             let ChunkRows::Copied { from, to, done, rows, .. } = exported.chunk.rows else {
                 return Err(failed("the source sent tracked writes"));

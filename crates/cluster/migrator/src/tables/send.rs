@@ -21,7 +21,9 @@ impl Round<'_> {
     /// fetch the rest themselves.
     #[expect(clippy::disallowed_methods, reason = "I/O driver: times the transfer")]
     pub(super) async fn send_table(&self, id: TableId, content: &Bytes) -> Result<(), Error> {
-        let (began, group, parts) = (Instant::now(), self.job.target, &self.cluster.parts);
+        let began = Instant::now();
+        let group = self.job.target;
+        let parts = &self.cluster.parts;
         let members = self.cluster.directory().members(group).to_vec();
         let mut sends = FuturesUnordered::new();
         for &node in &members {
@@ -30,7 +32,8 @@ impl Round<'_> {
             }
         }
         let message = format!("the leader or a majority of group {group} is not connected; nothing was changed");
-        let (mut holders, mut failure) = (Vec::new(), Error::definite(Reason::Unavailable, message));
+        let mut holders = Vec::new();
+        let mut failure = Error::definite(Reason::Unavailable, message);
         while !is_enough(&holders, members.len(), parts.coordinator.dispatcher().believed_leader(group)) {
             match sends.next().await {
                 Some(Ok(node)) => holders.push(node),
@@ -44,7 +47,8 @@ impl Round<'_> {
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: paces the transfer")]
     async fn send_to(&self, node: NodeId, id: TableId, content: &Bytes) -> Result<NodeId, Error> {
-        let (parts, rate) = (&self.cluster.parts, RateLimit::new(self.rate.bytes_per_second()));
+        let parts = &self.cluster.parts;
+        let rate = RateLimit::new(self.rate.bytes_per_second());
         let streams = self.options.streams_for(PART_BYTES, self.job.options.max_bytes_per_second);
         let mut offset = 0;
         while offset < id.bytes {

@@ -48,7 +48,8 @@ impl Fixture {
     }
 
     async fn adopt(&self, max_pause_ms: u64, rate: u64) {
-        let (max_pause_ms, max_bytes_per_second) = (Some(max_pause_ms), Some(rate));
+        let max_pause_ms = Some(max_pause_ms);
+        let max_bytes_per_second = Some(rate);
         self.keyspace(KeyspaceCommand::Adopt { name: "a".to_owned(), max_pause_ms, max_bytes_per_second }).await;
     }
 
@@ -83,7 +84,9 @@ impl Fixture {
 
     /// All versions under a prefix, without it.
     async fn versions(&self, prefixed: Interval) -> Vec<Change> {
-        let (map, now, mut all) = (self.map(), self.coordinator.next_timestamp(soon()).await.unwrap(), Vec::new());
+        let map = self.map();
+        let now = self.coordinator.next_timestamp(soon()).await.unwrap();
+        let mut all = Vec::new();
         for route in map.intersecting(&prefixed) {
             let query = ChangesQuery::new(route.interval.intersection(&prefixed).unwrap(), Timestamp::ZERO, now);
             match self.groups[&route.group]
@@ -168,7 +171,8 @@ async fn a_lock_in_an_empty_prefix_delays_the_switch_and_is_copied() {
 
     // A node that has not heard of the pause prepares a transaction.
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
-    let (primary, start_ts) = (Bytes::from("a/k"), fixture.coordinator.next_timestamp(soon()).await.unwrap());
+    let primary = Bytes::from("a/k");
+    let start_ts = fixture.coordinator.next_timestamp(soon()).await.unwrap();
     let mutations = vec![Mutation { key: primary.clone(), update: TxnUpdate::Put { value: "v".into(), ttl_ms: None } }];
     let prepare = TxnPrepare {
         txn,
@@ -235,8 +239,8 @@ async fn a_detach_waits_for_a_prepared_transaction_and_fences_older_maps() {
     fixture.keyspace(KeyspaceCommand::Served(create)).await;
     let _driver = fixture.drive(small_chunks());
     fixture.until(|catalog| catalog.keyspace_registry().unwrap().is_reserved).await;
-    let (attached, key) =
-        (fixture.map().version(), |key: u8| Bytes::from([fixture.primary().start(), &[key][..]].concat()));
+    let attached = fixture.map().version();
+    let key = |key: u8| Bytes::from([fixture.primary().start(), &[key][..]].concat());
 
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
     let start_ts = fixture.coordinator.next_timestamp(soon()).await.unwrap();

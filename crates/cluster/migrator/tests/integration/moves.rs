@@ -207,7 +207,8 @@ async fn outrun_at(
     for n in 0..60 {
         fixture.put(format!("x{n}"), value.clone()).await.unwrap();
     }
-    let (stop, written) = (CancellationToken::new(), AtomicU64::new(0));
+    let stop = CancellationToken::new();
+    let written = AtomicU64::new(0);
     let write = async || {
         while !stop.is_cancelled() {
             let n = written.fetch_add(1, Ordering::Relaxed);
@@ -271,7 +272,9 @@ async fn an_outrun_copy_throttles_the_writers_and_catches_up() {
 async fn a_copy_that_throttling_cannot_save_gives_up_its_duty_cycle() {
     let fixture = Fixture::without_tables(SLOW).await;
     // The target takes up to 400 KiB/s, or 80 at this duty cycle.
-    let (share_percent, slowest_writers, catch_up) = (20, 96 << 10, Duration::from_secs(20));
+    let share_percent = 20;
+    let slowest_writers = 96 << 10;
+    let catch_up = Duration::from_secs(20);
     let options = MigratorOptions { share_percent, slowest_writers, catch_up, ..MigratorOptions::default() };
     let (job, reported_throttle) = outrun_at(&fixture, |n| format!("x-{n}"), options, 50 << 20).await;
     assert_eq!((job.phase, reported_throttle), (JobPhase::Done, true), "{job:?}");

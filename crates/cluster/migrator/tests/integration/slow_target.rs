@@ -44,7 +44,9 @@ async fn one_export_serves_a_backlog_that_takes_several_rounds() {
 async fn a_copy_that_throttling_cannot_save_sends_full_chunks() {
     // The target takes 500 KiB/s in the smallest chunks, and the writer keeps twice that.
     let fixture = Fixture::without_tables(50 * SLOW).await;
-    let (chunk_bytes, slowest_writers, catch_up) = (4 << 20, 1 << 20, Duration::from_secs(30));
+    let chunk_bytes = 4 << 20;
+    let slowest_writers = 1 << 20;
+    let catch_up = Duration::from_secs(30);
     let _driven = fixture.drive(MigratorOptions { chunk_bytes, slowest_writers, catch_up, ..Default::default() });
     let job = start_held(&fixture, JobOptions { max_pause_ms: 5_000, max_bytes_per_second: 0 }).await;
     let write = async {
@@ -70,7 +72,8 @@ async fn a_copy_gives_a_group_seconds_to_respond_and_keeps_its_figures_meanwhile
     let fixture = Fixture::without_tables(Duration::ZERO).await;
     let _driven = fixture.drive(MigratorOptions::default());
     let job = start_held(&fixture, generous_budget()).await;
-    let (began, until) = (std::time::Instant::now(), soon());
+    let began = std::time::Instant::now();
+    let until = soon();
     fixture.directory.set(LEFT, Replica::Starting);
     fixture.here.held.send_replace(Held::Nothing);
     while fixture.waits_for(job) != "a leader of the target" {

@@ -63,7 +63,8 @@ impl NodeRecord {
             Some(last) => status.uptime_ms < last.uptime_ms,
             None => !status.replicas.is_empty(),
         };
-        (self.missed_polls, self.silence) = (0, Duration::ZERO);
+        self.missed_polls = 0;
+        self.silence = Duration::ZERO;
         self.last_status = Some(v1::NodeStatus { replicas: Vec::new(), ..status.clone() });
     }
 

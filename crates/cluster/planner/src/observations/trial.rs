@@ -48,7 +48,9 @@ impl Trial {
 
     /// Describes the harm, and returns how long it has lasted.
     pub fn harm(&self) -> Option<(String, Duration)> {
-        let ([source, target], before, (now, time)) = (self.groups, self.before, self.harm?);
+        let [source, target] = self.groups;
+        let before = self.before;
+        let (now, time) = self.harm?;
         Some((
             format!("groups {source} and {target} serve {now}/s since their split, and served {before}/s before"),
             time,
@@ -92,7 +94,8 @@ impl Trial {
     /// What the groups serve, and how busy their busiest node is.
     fn measure(&self, catalog: &Catalog, observations: &Observations, route: &Route) -> Option<(u64, u64)> {
         observations.figures(route).load?;
-        let (mut load, mut percent) = (0, 0);
+        let mut load = 0;
+        let mut percent = 0;
         for id in self.groups {
             load += served(observations.groups.get(&id)?.statistics().filter(|totals| totals.complete)?)?;
             let statuses = catalog.group(id)?.replicas.keys().filter_map(|node| observations.nodes.get(node)?.status());

@@ -38,7 +38,8 @@ pub(super) fn replica_changes(round: &mut Round) {
 }
 
 fn watch_join(round: &mut Round, group: &Group, node: NodeId) {
-    let (cluster, subject) = (round.cluster, Subject::Group(group.id));
+    let cluster = round.cluster;
+    let subject = Subject::Group(group.id);
     let is_supervised = cluster.policy.mode() != BalanceMode::Off
         || group.placement.replacement.is_some()
         || group.placement.state != GroupState::Active

@@ -41,7 +41,8 @@ pub(super) fn evaluate(
 ) -> Result<Gain, String> {
     let unknown = "waiting for statistics of the groups on the nodes involved";
     let ((donor, peak), work) = ratios(cluster, source, piece, to).zip(source.work).ok_or(unknown)?;
-    let (percent, writes) = (100.0 * peak, 100.0 * work.writes / (work.reads + work.writes).max(1.0));
+    let percent = 100.0 * peak;
+    let writes = 100.0 * work.writes / (work.reads + work.writes).max(1.0);
     let figures = format!(
         "the busiest node would do {percent:.0}% of that work, with {writes:.0}% writes and {}/s more transactions across groups",
         piece.crossing
@@ -62,11 +63,15 @@ pub(super) fn evaluate(
 /// The work of the donor and of the busiest node after the move, as shares of the donor's work now.
 fn ratios(cluster: &Cluster, source: &Group, piece: &Piece, to: &Destination) -> Option<(f64, f64)> {
     let donor: &Node = cluster.node(source.leader?);
-    let (cost, level, percent) = (donor.cost?.max(1.0), donor.level_with(0.0)?, donor.cpu?.own_percent().max(1));
-    let (mut shift, crossing) = (Shift::default(), Work::crossing(piece.crossing));
+    let cost = donor.cost?.max(1.0);
+    let level = donor.level_with(0.0)?;
+    let percent = donor.cpu?.own_percent().max(1);
+    let mut shift = Shift::default();
+    let crossing = Work::crossing(piece.crossing);
     shift.add(&source.members, donor.id, crossing - piece.work?);
     shift.add(to.members, to.leader, crossing + piece.work?);
-    let (mut relieved, mut peak) = (1.0, 0.0);
+    let mut relieved = 1.0;
+    let mut peak = 0.0;
     for (node, change) in shift.nodes(cluster) {
         let modelled = node.level_with(change).map(|after| after / level);
         // Commits that start to cross must not make a node look like a receiver, whose estimate may be lower.

@@ -37,7 +37,8 @@ pub(super) fn run(round: &mut Round) {
     // Of a table and its index, the smaller moves.
     ties.sort_by_key(|tie| cluster.groups[&tie.route.group].record.route_figures(tie.route).bytes);
     for Tie { route, target, need } in ties {
-        let (subject, source) = (Subject::Route(route.id), &cluster.groups[&route.group]);
+        let subject = Subject::Route(route.id);
+        let source = &cluster.groups[&route.group];
         let lasting = union::check_lasting(cluster, subject, [source, target], wait);
         // A move that disks or zones forbid may never start, and must not hold back splits.
         let is_allowed = |bytes| round.check_target(source, target, bytes, Rule::Gather).is_ok();
@@ -70,7 +71,8 @@ fn linked_routes<'a>(cluster: &'a Cluster<'a>) -> impl Iterator<Item = &'a Route
 
 fn tie<'a>(cluster: &'a Cluster<'a>, route: &'a Route) -> Option<Tie<'a>> {
     let record = cluster.groups[&route.group].record;
-    let (all, work) = (record.route_statistics(route)?.txn_load?, record.route_work(route)?);
+    let all = record.route_statistics(route)?.txn_load?;
+    let work = record.route_work(route)?;
     let mut by_group: BTreeMap<GroupId, u64> = BTreeMap::new();
     for (other, load) in cluster.linked(route.id) {
         *by_group.entry(other.group).or_default() += load;
@@ -98,7 +100,8 @@ fn evaluate<'a>(cluster: &'a Cluster<'a>, route: &'a Route, target: &Group) -> V
     if alone.is_ok() {
         return Some(alone);
     }
-    let (mut routes, mut next) = (vec![route], 0);
+    let mut routes = vec![route];
+    let mut next = 0;
     while let Some(id) = routes.get(next).map(|route| route.id) {
         for (other, _) in cluster.linked(id) {
             if !routes.iter().any(|known| known.id == other.id) && tie(cluster, other).is_some() {

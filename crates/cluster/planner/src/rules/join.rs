@@ -19,7 +19,8 @@ const SEARCHES: usize = 16;
 
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
-    let (groups, wait) = (by_priority(cluster), cluster.policy.duration(PolicySetting::MergeAfter));
+    let groups = by_priority(cluster);
+    let wait = cluster.policy.duration(PolicySetting::MergeAfter);
     let is_due =
         |group: &&Group| cluster.observations.joinable.get(&Subject::Group(group.id)).is_some_and(|time| *time >= wait);
     for source in groups.iter().copied().filter(is_due).take(SEARCHES) {

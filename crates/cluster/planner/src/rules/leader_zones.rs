@@ -40,7 +40,8 @@ pub(super) fn leaders(round: &mut Round) {
 /// Checks that the target may take the leadership. It must wait one cooldown after a missed poll, so that a flapping
 /// node gets no leaders.
 fn check_ready(round: &Round, transfer: Transfer) -> Result<(), String> {
-    let (cluster, to) = (round.cluster, transfer.to.id);
+    let cluster = round.cluster;
+    let to = transfer.to.id;
     check_successor(round, transfer)?;
     let answering = cluster.observations.nodes.get(&to).and_then(|record| record.answering);
     match answering.is_some_and(|time| time < cluster.policy.duration(PolicySetting::LeaderCooldown)) {

@@ -107,7 +107,8 @@ pub(super) fn possible<'a>(cluster: &'a Cluster<'a>, group: &'a Group<'a>) -> im
     let leader = group.leader.filter(|_| cluster.manages(group)).map(|node| cluster.node(node));
     let leader = leader.filter(|node| node.status.is_some_and(|status| !status.disk_full && !status.disk_stalled));
     group.members.iter().filter_map(move |node| {
-        let (from, to) = (leader?, cluster.node(*node));
+        let from = leader?;
+        let to = cluster.node(*node);
         let offset_ms = from.status?.clock_unix_ms.abs_diff(to.status?.clock_unix_ms);
         let can_lead = to.unfit.is_none()
             && group.live.contains(node)
@@ -209,7 +210,8 @@ fn toward_oracle<'a>(round: &Round<'a>) -> Option<(Transfer<'a>, Option<Transfer
     let oracle = cluster.node(cluster.groups.get(&GroupId::DEFAULT)?.leader?);
     // A group of unknown load may be the busiest.
     let busiest = cluster.groups.values().max_by_key(|group| group.figures.load.unwrap_or(u64::MAX))?;
-    let (from, load) = (cluster.node(busiest.leader?), busiest.figures.load?);
+    let from = cluster.node(busiest.leader?);
+    let load = busiest.figures.load?;
     let rival = oracle.leads.iter().filter_map(|id| cluster.groups[id].figures.load).max()?;
     if !is_below(rival, DISPLACED_PERCENT, load) || from.cpu?.limit > oracle.cpu?.limit {
         return None;

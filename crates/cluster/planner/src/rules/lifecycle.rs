@@ -10,7 +10,8 @@ use crate::{Rule, Step, Subject};
 pub(super) fn discard_groups(round: &mut Round) {
     let cluster = round.cluster;
     for group in cluster.groups.values().filter(|group| group.routes.is_empty()) {
-        let (id, subject) = (group.id, Subject::Group(group.id));
+        let id = group.id;
+        let subject = Subject::Group(group.id);
         if group.placement.state == GroupState::Retiring {
             let proposal = match cluster.catalog.jobs().find(|job| job.needs_group(id)) {
                 Some(job) => Err(format!("waiting for job {} ({})", job.id, job.phase)),
@@ -32,7 +33,8 @@ pub(super) fn discard_groups(round: &mut Round) {
 
 pub(super) fn advance_groups(round: &mut Round) {
     for group in round.cluster.groups.values() {
-        let (id, subject) = (group.id, Subject::Group(group.id));
+        let id = group.id;
+        let subject = Subject::Group(group.id);
         match (group.placement.state, group.descriptor.founder(), group.routes.first()) {
             _ if round.has_acted(group) => {}
             (GroupState::Creating, Some(node), _) => {

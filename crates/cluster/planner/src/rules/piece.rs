@@ -40,7 +40,8 @@ fn whole(group: &Group, route: &Route) -> Piece {
             statistics.links.iter().filter(|link| group.routes.iter().any(|other| other.id.0 == link.route_id));
         inside.map(|link| link.load).sum::<u64>().min(statistics.txn_load.unwrap_or(0))
     });
-    let (figures, work) = (group.record.route_figures(route), group.record.route_work(route));
+    let figures = group.record.route_figures(route);
+    let work = group.record.route_work(route);
     Piece { route: route.id, interval: route.interval.clone(), figures, work, crossing }
 }
 
@@ -113,7 +114,8 @@ pub(super) fn half_of_load(group: &Group, load: u64) -> Result<Piece, String> {
 /// The aim, which is `wanted` or half of the group's load if that is less, and the pieces that may serve, closest first.
 /// Each has over `least`, and exceeds the aim by at most half.
 pub(super) fn with_load(group: &Group, wanted: u64, least: u64) -> Result<(u64, Vec<Piece>), String> {
-    let (aim, mut pieces) = (wanted.min(group.figures.load.unwrap_or(0) / 2), load_pieces(group));
+    let aim = wanted.min(group.figures.load.unwrap_or(0) / 2);
+    let mut pieces = load_pieces(group);
     pieces.retain(|piece| piece.figures.load.is_some_and(|load| load > least && load <= aim + aim / 2));
     pieces.sort_by_key(|piece| piece.figures.load.map(|load| load.abs_diff(aim)));
     if pieces.is_empty() { Err(indivisible(group)) } else { Ok((aim, pieces)) }

@@ -67,7 +67,9 @@ pub(super) fn run(round: &mut Round) {
         } else {
             continue;
         };
-        let (id, percent, share) = (donor.node.id, cpu.percent(), level.at(cpu.limit));
+        let id = donor.node.id;
+        let percent = cpu.percent();
+        let share = level.at(cpu.limit);
         let (gain, proposal) = outcome.unwrap_or_else(|obstacle| (String::new(), Err(obstacle)));
         let need =
             format!("the CPU of node {id} is {percent}% busy at a load of {load}/s (an even share is {share}/s){gain}");
@@ -102,7 +104,9 @@ fn replicated_load(cluster: &Cluster, node: &Node) -> Option<u64> {
 
 /// Even replica counts can still leave a node with more busy replicas than another. The two then trade their counts.
 fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item = &'a Node<'a>>) -> Option<Step> {
-    let (cluster, from, rule) = (round.cluster, donor.node, Rule::ReplicaBalance);
+    let cluster = round.cluster;
+    let from = donor.node;
+    let rule = Rule::ReplicaBalance;
     // A new group is about to change the counts.
     let is_new = |group: &Group| group.placement.state == GroupState::Creating;
     if !round.plan.actions.is_empty() || cluster.groups.values().any(is_new) {
@@ -112,7 +116,8 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
     for to in spare.filter(|to| round.usage(to).replicas < round.usage(from).replicas) {
         let Some(held) = replicated_load(cluster, to) else { continue };
         for group in cluster.groups_on(from).filter(|group| group.leader != Some(from.id)) {
-            let (load, zones) = (group.figures.load?, cluster.zones(&group.members, Some(from.id)));
+            let load = group.figures.load?;
+            let zones = cluster.zones(&group.members, Some(from.id));
             if is_below((before - load).max(held.saturating_add(load)), 100 - GAIN_PERCENT, before)
                 && zones.allow_move(from, to)
                 && round.budget.check_join(to.id, rule).is_ok()
@@ -129,7 +134,8 @@ fn move_follower<'a>(round: &Round, donor: Measured, spare: impl Iterator<Item =
 /// Moves a range out of the donor's busiest group that can be divided. `offers` has receivers, with a load for each.
 /// Returns the predicted gain too, as the end of a sentence.
 fn move_range(round: &mut Round, donor: Measured, offers: &[(&Node, u64)]) -> Result<(String, Proposal), String> {
-    let (cluster, Share { cpu, load, .. }) = (round.cluster, donor.share);
+    let cluster = round.cluster;
+    let Share { cpu, load, .. } = donor.share;
     if !cpu.is_due_to(load) {
         return Err("that load is too low to be the cause".to_owned());
     }
@@ -196,7 +202,8 @@ fn place(round: &Round, source: &Group, aim: u64, pieces: &[Piece], receiver: &N
     let pairs = targets.flat_map(|target| pieces.iter().map(move |piece| (target, piece)));
     best_of(pairs.map(|(target, piece)| try_group(target, piece))).or_else(|_| {
         // Followers do no reads, so for those the replica counts choose them.
-        let (bytes, rule) = (size(&pieces[0])?, if replicated > 0.1 { Rule::CpuSplit } else { Rule::Split });
+        let bytes = size(&pieces[0])?;
+        let rule = if replicated > 0.1 { Rule::CpuSplit } else { Rule::Split };
         let members = split::first_nodes(round, source, bytes, Some(receiver), rule)?;
         let growing =
             members.iter().map(|id| cluster.node(*id)).find(|node| round.usage(node).replicas > node.groups.len());

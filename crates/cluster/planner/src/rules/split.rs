@@ -49,7 +49,8 @@ fn fullness(group: &Group, limits: Limits) -> Option<u64> {
 }
 
 fn need(cluster: &Cluster, group: &Group) -> Option<Need> {
-    let (id, max_bytes) = (group.id, cluster.limits.bytes);
+    let id = group.id;
+    let max_bytes = cluster.limits.bytes;
     let max_load = cluster.load_limit(group).unwrap_or(u64::MAX);
     let size = |bytes| format!("group {id} holds {} (group_bytes is {})", ByteSize(bytes), ByteSize(max_bytes));
     let by_tail = group.figures.bytes.filter(|bytes| !is_below(*bytes, TARGET_PERCENT, max_bytes)).and_then(|bytes| {
@@ -74,7 +75,8 @@ fn need(cluster: &Cluster, group: &Group) -> Option<Need> {
 /// The need of a group that applies entries nearly as fast as it can, on a node with cores to spare.
 fn by_apply(cluster: &Cluster, group: &Group) -> Option<Need> {
     let percent = group.record.apply.percent.filter(|percent| *percent >= APPLY_SATURATED_PERCENT)?;
-    let (node, load) = (cluster.node(group.leader?), group.figures.load?);
+    let node = cluster.node(group.leader?);
+    let load = group.figures.load?;
     // Waiting for a CPU looks the same, and `relief` handles that.
     let cpu = node.cpu.filter(|_| node.peak_percent < SHORT_PERCENT)?;
     // So does waiting for an overloaded disk, which no split helps. One busy group per core bounds those splits.

@@ -83,7 +83,8 @@ pub(super) fn small_disks(round: &mut Round) {
     for (node, limit) in cluster.nodes.iter().filter_map(|node| Some((node, cluster.small_disk_limit(node)?))) {
         for group in cluster.groups_on(node) {
             if group.record.state_bytes.is_some_and(|bytes| bytes > limit) && can_relocate(round, group) {
-                let (id, limit) = (group.id, ByteSize(limit));
+                let id = group.id;
+                let limit = ByteSize(limit);
                 let need = format!("group {id} holds over {limit}, which is a quarter of the disk of node {}", node.id);
                 round.propose(Rule::Disk, Subject::Group(id), need, round.addition(group, Some(node.id), Rule::Disk));
             }

@@ -25,7 +25,8 @@ pub(super) type Verdict = Option<Result<String, String>>;
 /// Evaluates moving all of `routes` to `target`.
 pub(super) fn evaluate(cluster: &Cluster, routes: &[&Route], target: &Group) -> Verdict {
     let figures = routes.iter().map(|route| cluster.groups[&route.group].record.route_figures(route));
-    let (id, sum) = (target.id, figures.fold(target.figures, |sum, figures| sum.plus(figures)));
+    let id = target.id;
+    let sum = figures.fold(target.figures, |sum, figures| sum.plus(figures));
     let refuse = |why: String| Some(Err(format!("group {id} would have {sum}, {why}")));
     if !is_below(sum.bytes?, TARGET_PERCENT, cluster.limits.bytes) {
         return refuse(format!("over {TARGET_PERCENT}% of group_bytes"));
@@ -58,11 +59,14 @@ pub(super) fn evaluate(cluster: &Cluster, routes: &[&Route], target: &Group) -> 
 
 /// The change on each node, and the percentage of the time that `target` would apply entries.
 fn predict(cluster: &Cluster, routes: &[&Route], target: &Group) -> Option<(Shift, u64)> {
-    let (mut shift, mut added, mut saved) = (Shift::default(), Work::default(), 0.0);
+    let mut shift = Shift::default();
+    let mut added = Work::default();
+    let mut saved = 0.0;
     let mut apply = target.record.apply.percent? as f64;
     for route in routes {
         let source = &cluster.groups[&route.group];
-        let (work, mut torn) = (source.record.route_work(route)?, Work::default());
+        let work = source.record.route_work(route)?;
+        let mut torn = Work::default();
         for (other, load) in cluster.linked(route.id) {
             let crossing = Work::crossing(load);
             match routes.iter().any(|moved| moved.id == other.id) {
@@ -74,7 +78,7 @@ fn predict(cluster: &Cluster, routes: &[&Route], target: &Group) -> Option<(Shif
             }
         }
         shift.add(&source.members, source.leader?, torn - work);
-        added = added + work + torn;
+        added += work + torn;
         apply += source.record.apply.percent? as f64 * (work + torn).writes / source.work?.writes.max(1.0);
     }
     let writes = (target.work? + added).writes;
@@ -112,7 +116,9 @@ pub(super) fn move_route(round: &Round, route: &Route, target: &Group, rule: Rul
         round.cluster.check_cooldown(group.record.range_moved, PolicySetting::GroupCooldown)?;
     }
     round.check_target(source, target, source.route_bytes(route)?, rule)?;
-    let (neighbour, source, target) = (neighbour(route, target), source.id, target.id);
+    let neighbour = neighbour(route, target);
+    let source = source.id;
+    let target = target.id;
     Ok(match neighbour {
         Some(neighbour) => Step::MoveIntoNeighbour { route: route.id, neighbour: neighbour.id, source, target },
         None => Step::Move { route: route.id, interval: route.interval.clone(), source, target },

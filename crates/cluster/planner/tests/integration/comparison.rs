@@ -6,7 +6,8 @@ use drover_wire::proto::storage::v1::Comparison;
 /// Has one digest per voter, or `-` for one that is down.
 fn round(digests: &str, next: &str) -> Round {
     let up = (1..).zip(digests.bytes()).filter(|(_, digest)| *digest != b'-');
-    let (voters, digests) = (digests.len(), up.map(|(node, digest)| (node, digest.into())).collect());
+    let voters = digests.len();
+    let digests = up.map(|(node, digest)| (node, digest.into())).collect();
     Round { index: 9, membership: 3, voters, digests, next: next.into() }
 }
 

@@ -20,7 +20,8 @@ const BATCHED_READS: Costs = Costs { unbatched: 7, ..READS };
 /// Three nodes and one data group, whose leader can serve a load of 10,000/s.
 fn cluster(costs: Costs, load: u64) -> World {
     let mut world = World::new(3, &[&[2, 1, 3], &[2, 1, 3]]);
-    (world.costs, world.write_percent) = (Some(costs), if costs.follower > 0 { 17 } else { 0 });
+    world.costs = Some(costs);
+    world.write_percent = if costs.follower > 0 { 17 } else { 0 };
     offer(&mut world, load);
     world
 }
@@ -35,7 +36,8 @@ fn nothing_to_spare(status: &mut v1::NodeStatus) {
 
 fn compacting(status: &mut v1::NodeStatus) {
     let resources = status.resources.as_mut().unwrap();
-    (resources.cpu_limit_millicores, resources.cpu_used_millicores) = (8_000, Some(8_000));
+    resources.cpu_limit_millicores = 8_000;
+    resources.cpu_used_millicores = Some(8_000);
     nothing_to_spare(status);
 }
 
@@ -106,7 +108,9 @@ fn grow_all(seeds: Range<u64>) {
 fn grow(seed: u64) -> Result<(), String> {
     let costs = [READS, MIXED, BATCHED_READS][seed as usize % 3];
     let mut world = cluster(costs, 200_000);
-    (world.noise_percent, world.speed, world.rng) = (4, 0.7, StdRng::seed_from_u64(seed));
+    world.noise_percent = 4;
+    world.speed = 0.7;
+    world.rng = StdRng::seed_from_u64(seed);
     world.hurry();
     for nodes in [3, 6, 9] {
         (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
@@ -136,7 +140,8 @@ fn busy_nodes_even_out_their_shares_unless_they_share_a_machine() {
     let shared: fn(&mut v1::NodeStatus) = |status| status.resources.as_mut().unwrap().cpu_used_millicores = Some(330);
     for (loads, edit, moves) in [([15, 10, 5], None, 1), ([11, 10, 10], None, 0), ([15, 10, 5], Some(shared), 0)] {
         let mut world = World::new(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
-        (world.costs, world.noise_percent) = (Some(BATCHED_READS), 4);
+        world.costs = Some(BATCHED_READS);
+        world.noise_percent = 4;
         for (node, load) in (1..).zip(loads) {
             world.load(node + 1, load * 1_000);
             world.machine(node as u64).edit = edit;
@@ -151,7 +156,8 @@ fn busy_nodes_even_out_their_shares_unless_they_share_a_machine() {
 fn load_does_not_move_back_and_forth_between_a_slow_node_and_fast_ones() {
     for slower_percent in [50, 150, 300] {
         let mut world = cluster(READS, 100_000);
-        (world.machine(3).slower_percent, world.noise_percent) = (slower_percent, 4);
+        world.machine(3).slower_percent = slower_percent;
+        world.noise_percent = 4;
         world.hurry();
         world.settle(5);
         assert!(world.log.len() <= 20, "{slower_percent}: {:#?}", world.log);
@@ -183,7 +189,8 @@ fn the_busiest_group_is_led_beside_the_oracle_if_that_node_can_afford_it() {
     // Columns: the loads of group 2, which starts beside the oracle, and of group 3; and the leader of group 3.
     for (second, third, leader) in [(1_000, 3_000, 1), (2_800, 3_000, 2), (100, 300, 2), (5_000, 8_000, 2)] {
         let mut world = World::new(3, &[ABC, ABC, &[2, 1, 3], &[3, 1, 2]]);
-        (world.costs, world.noise_percent) = (Some(READS), 4);
+        world.costs = Some(READS);
+        world.noise_percent = 4;
         world.load(2, second);
         world.load(3, third);
         world.run(10);

@@ -79,7 +79,8 @@ fn sequential_inserts_move_only_empty_tails() {
     world.set(GroupCooldown, 0);
     world.size(2, 0);
     for tail in 0..20 {
-        (world.tail, world.keys[tail].load) = (Some(tail), 20_000);
+        world.tail = Some(tail);
+        world.keys[tail].load = 20_000;
         world.run(2);
         world.keys[tail] = Key { bytes: GIB, load: 0 };
     }
@@ -120,7 +121,8 @@ fn many_random_clusters_converge() {
 
 fn random_world(seed: u64) -> World {
     let mut rng = StdRng::seed_from_u64(seed);
-    let (nodes, groups) = (rng.random_range(5..=8), rng.random_range(2..=8));
+    let nodes = rng.random_range(5..=8);
+    let groups = rng.random_range(2..=8);
     let used = rng.random_range(3..=nodes);
     let groups: Vec<Vec<u64>> =
         (0..groups).map(|_| sample(&mut rng, used, 3).iter().map(|n| n as u64 + 1).collect()).collect();
@@ -134,17 +136,21 @@ fn random_world(seed: u64) -> World {
     world.set(DeadAfter, 60_000);
     world.set(MergeAfter, 120_000);
     world.set(Moves, rng.random_range(1..=3));
-    (world.noise_percent, world.speed, world.rng) = (4, 0.5, rng);
+    world.noise_percent = 4;
+    world.speed = 0.5;
+    world.rng = rng;
     world
 }
 
 fn converge(seed: u64) {
     eprintln!("seed {seed}");
     let mut world = random_world(seed);
-    let (nodes, groups) = (world.machines.len() as u64, world.catalog.groups().count());
+    let nodes = world.machines.len() as u64;
+    let groups = world.catalog.groups().count();
     let victim = world.rng.random_range(1..nodes);
     for _ in 0..20 {
-        let (group, amount) = (world.rng.random_range(2..=groups), world.rng.random_range(0..16));
+        let group = world.rng.random_range(2..=groups);
+        let amount = world.rng.random_range(0..16);
         match world.rng.random_range(0..10) {
             0 => world.kill(victim),
             1 => world.start(victim),

@@ -16,8 +16,11 @@ fn hide_statistics(status: &mut v1::NodeStatus) {
 }
 
 fn move_by_hand(world: &mut World, route: u64, target: u64) {
-    let (map, route, target) = (world.catalog.routes().unwrap(), RouteId(route), GroupId(target));
-    let (expected_version, interval) = (map.version(), map.route(route).unwrap().interval.clone());
+    let map = world.catalog.routes().unwrap();
+    let route = RouteId(route);
+    let target = GroupId(target);
+    let expected_version = map.version();
+    let interval = map.route(route).unwrap().interval.clone();
     world.apply(Kind::StartJob(StartJob { expected_version, route, interval, target, options: JobOptions::default() }));
 }
 

@@ -36,7 +36,8 @@ fn suspect<const SUSPICION: i32>(world: &mut World, node: u64) {
     world.elect(GroupId(2), NodeId(1));
     world.machine(node).edit = Some(|status| {
         for replica in status.replicas.iter_mut().skip(1) {
-            (replica.damage, replica.suspicion) = ("an I/O error".to_owned(), SUSPICION);
+            replica.damage = "an I/O error".to_owned();
+            replica.suspicion = SUSPICION;
         }
     });
 }

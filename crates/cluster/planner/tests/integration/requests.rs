@@ -25,7 +25,8 @@ fn check<T: Copy, R: std::fmt::Debug>(request: fn(&World, T) -> R, table: &[Case
 }
 
 fn create(world: &mut World, nodes: &[u64]) {
-    let (founder, nodes) = (NodeId(nodes[0]), nodes.iter().copied().map(NodeId).collect());
+    let founder = NodeId(nodes[0]);
+    let nodes = nodes.iter().copied().map(NodeId).collect();
     world.apply(Kind::Placement(PlacementCommand::CreateGroup { founder, nodes, pinned: true }));
 }
 
@@ -117,8 +118,9 @@ fn groups_are_created_and_removed_in_mode_off() {
 
 #[test]
 fn explanations_give_state_figures_and_rejected_candidates() {
-    let (node, group, route) =
-        (|n| Subject::Node(NodeId(n)), |n| Subject::Group(GroupId(n)), |n| Subject::Route(RouteId(n)));
+    let node = |n| Subject::Node(NodeId(n));
+    let group = |n| Subject::Group(GroupId(n));
+    let route = |n| Subject::Route(RouteId(n));
     check(
         |w, subject| explain(&w.catalog, w.catalog.policy(), &w.observations, w.now(), subject),
         &[

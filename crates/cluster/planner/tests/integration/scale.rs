@@ -43,7 +43,8 @@ fn kill_fullest_node(world: &mut World) -> u64 {
 
 /// The replicas being copied: in all, and the most that one node sends or receives.
 fn copies(world: &World) -> (usize, usize) {
-    let (mut sent, mut received) = (BTreeMap::<NodeId, usize>::new(), BTreeMap::<NodeId, usize>::new());
+    let mut sent = BTreeMap::<NodeId, usize>::new();
+    let mut received = BTreeMap::<NodeId, usize>::new();
     for group in world.catalog.groups() {
         for node in group.nodes_in(ReplicaState::Joining) {
             *sent.entry(world.leaders[&group.id].0).or_default() += 1;
@@ -157,7 +158,8 @@ fn moves_on_separate_nodes_run_at_once() {
         let mut world = World::new(nodes, &groups.iter().map(|group| &group[..]).collect::<Vec<_>>());
         (2..=7).for_each(|group| world.size(group, 9 * GIB));
         limit.into_iter().for_each(|limit| world.set(Moves, limit));
-        (world.observations, world.speed) = (Observations::new(jobs_at_once), 0.0);
+        world.observations = Observations::new(jobs_at_once);
+        world.speed = 0.0;
         world.run(3);
         assert_eq!(world.count("move"), expected, "{nodes} nodes, {limit:?}: {:#?}", world.log);
     }

@@ -110,13 +110,15 @@ fn nodes_of_a_terabyte_have_few_replicas_and_repair_them() {
         (1..=nodes).for_each(|node| world.machine(node).capacity = 2 * TB);
         world.set(GroupCooldown, 0);
         world.set(MergeAfter, 300_000);
-        let (keys, mut bytes) = (100 * nodes, 100 * GIB);
+        let keys = 100 * nodes;
+        let mut bytes = 100 * GIB;
         while bytes < nodes * TB / 3 {
             bytes = (bytes + bytes / 4).min(nodes * TB / 3);
             world.keys = vec![Key { bytes: bytes / keys, load: 0 }; keys as usize];
             world.settle(10);
         }
-        let (groups, counts) = (world.data_groups(), world.replica_counts());
+        let groups = world.data_groups();
+        let counts = world.replica_counts();
         let sizes: BTreeMap<GroupId, u64> =
             world.catalog.routes().unwrap().routes().fold(BTreeMap::new(), |mut sizes, route| {
                 *sizes.entry(route.group).or_default() +=
@@ -143,7 +145,8 @@ fn nodes_of_a_terabyte_have_few_replicas_and_repair_them() {
         }
         assert_eq!(world.replica_counts()[2], 0, "{:#?}", world.plan());
         let hours = (sent.values().max().unwrap() / SENT_PER_SECOND) as f64 / 3_600.0;
-        let (low, high) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
+        let low = counts.iter().min().unwrap();
+        let high = counts.iter().max().unwrap();
         eprintln!("| {nodes} | {groups} | {low} to {high} | {} | {hours:.1} h |", sent.len());
     }
 }

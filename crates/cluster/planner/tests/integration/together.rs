@@ -31,7 +31,9 @@ fn tenants(count: usize, rate: u64) -> Vec<Flow> {
 
 fn of_writes(nodes: u64, groups: &[&[u64]]) -> World {
     let mut world = World::new(nodes, groups);
-    (world.costs, world.write_percent, world.noise_percent) = (Some(WRITES), 100, 3);
+    world.costs = Some(WRITES);
+    world.write_percent = 100;
+    world.noise_percent = 3;
     world.hurry();
     world
 }
@@ -39,7 +41,8 @@ fn of_writes(nodes: u64, groups: &[&[u64]]) -> World {
 /// One data group, which can serve 10,000 writes a second.
 fn cluster(nodes: u64, puts: u64, flows: Vec<Flow>) -> World {
     let mut world = of_writes(nodes, &[ABC, ABC]);
-    (world.keys, world.flows) = (vec![Key { bytes: 1 << 20, load: puts / ALL.len() as u64 }; ALL.len()], flows);
+    world.keys = vec![Key { bytes: 1 << 20, load: puts / ALL.len() as u64 }; ALL.len()];
+    world.flows = flows;
     world
 }
 
@@ -78,12 +81,17 @@ fn grow(seeds: Range<u64>) {
     let mut failures = Vec::new();
     for (seed, (name, puts, flows, costs, gain)) in seeds.flat_map(|seed| table.clone().map(|case| (seed, case))) {
         let mut world = cluster(3, puts, flows);
-        (world.costs, world.speed, world.rng) = (Some(costs), 0.7, StdRng::seed_from_u64(seed));
-        let (base, failed, mut line) = (world.served(), failures.len(), format!("{name}, seed {seed}:"));
+        world.costs = Some(costs);
+        world.speed = 0.7;
+        world.rng = StdRng::seed_from_u64(seed);
+        let base = world.served();
+        let failed = failures.len();
+        let mut line = format!("{name}, seed {seed}:");
         for nodes in [3, 4, 6, 9] {
             (world.machines.len() as u64 + 1..=nodes).for_each(|node| world.join(node));
             let has_settled = world.settles(10);
-            let (ratio, groups) = (world.served() / base, world.data_groups());
+            let ratio = world.served() / base;
+            let groups = world.data_groups();
             line += &format!(" {ratio:.2}");
             let checks = [
                 (has_settled, "does not settle"),
@@ -182,7 +190,9 @@ fn a_small_gain_does_not_pay_for_smaller_batches_of_writes() {
     // Halving the group would save its leader 32% of the work with 10% writes, and 16% with 30%.
     for (write_percent, is_split) in [(10, true), (30, false)] {
         let mut world = cluster(3, 21_600, Vec::new());
-        (world.costs, world.write_percent, world.noise_percent) = (Some(READS), write_percent, 0);
+        world.costs = Some(READS);
+        world.write_percent = write_percent;
+        world.noise_percent = 0;
         world.run(10);
         assert_eq!(world.data_groups() > 1, is_split, "{write_percent}: {:#?}", world.log);
         world.assert_blocked("refused", if is_split { "" } else { "no split gains enough" });
@@ -192,7 +202,8 @@ fn a_small_gain_does_not_pay_for_smaller_batches_of_writes() {
 #[test]
 fn a_harmful_split_is_undone_and_tried_ever_more_rarely() {
     let mut world = cluster(3, 21_600, Vec::new());
-    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.costs = Some(READS);
+    world.write_percent = 0;
     let mut splits = Vec::new();
     for _ in 0..12 * 120 {
         // A cost that the planner's model does not know.
@@ -209,7 +220,8 @@ fn a_harmful_split_is_undone_and_tried_ever_more_rarely() {
 #[test]
 fn a_split_is_not_blamed_while_a_replica_is_copied_from_its_nodes() {
     let mut world = cluster(3, 21_600, Vec::new());
-    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.costs = Some(READS);
+    world.write_percent = 0;
     world.run_until("move");
     world.join(4);
     world.machine(4).is_stuck = true;
@@ -225,7 +237,8 @@ fn a_split_is_not_blamed_while_a_replica_is_copied_from_its_nodes() {
 #[test]
 fn harm_must_last_longer_than_the_move_took() {
     let mut world = cluster(3, 21_600, Vec::new());
-    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.costs = Some(READS);
+    world.write_percent = 0;
     world.run_until("move");
     world.speed = 0.0;
     world.run(8);
@@ -240,7 +253,8 @@ fn harm_must_last_longer_than_the_move_took() {
 #[test]
 fn a_split_stays_if_the_clients_merely_ask_for_less() {
     let mut world = cluster(3, 21_600, Vec::new());
-    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.costs = Some(READS);
+    world.write_percent = 0;
     world.run_until("move");
     world.keys.iter_mut().for_each(|key| key.load = 35);
     world.run(10);
@@ -313,7 +327,8 @@ fn gathering_does_not_undo_a_join_of_several_routes() {
     world.size(2, 32 * GIB);
     world.take(Step::CreateGroup { founder: NodeId(1), nodes: [1, 2, 3].map(NodeId).into(), source: GroupId(2) });
     [4..6, 12..16, 20..24].into_iter().for_each(|keys| world.split_off(keys, 3));
-    (world.flows, world.write_percent) = (vec![Flow { keys: [4..6, 20..24], rate: 64 }], 100);
+    world.flows = vec![Flow { keys: [4..6, 20..24], rate: 64 }];
+    world.write_percent = 100;
     world.settle(40);
     assert_eq!((world.data_groups(), by(&world, Rule::JoinGroups), by(&world, Rule::Gather)), (1, 3, 0));
 }
@@ -324,7 +339,8 @@ fn random_transfers_over_nine_groups_end_in_one() {
     for seed in 0..3 {
         let mut world = of_writes(9, &ring.iter().map(|group| &group[..]).collect::<Vec<_>>());
         world.keys.iter_mut().for_each(|key| key.bytes = 1 << 20);
-        (world.flows, world.rng) = (vec![within(0..9 * KEYS, 288_000)], StdRng::seed_from_u64(seed));
+        world.flows = vec![within(0..9 * KEYS, 288_000)];
+        world.rng = StdRng::seed_from_u64(seed);
         let before = world.served();
         world.settle(15);
         assert_eq!((world.data_groups(), by(&world, Rule::CpuSplit)), (1, 0), "seed {seed}: {:#?}", world.log);
@@ -342,8 +358,9 @@ fn groups_are_joined_only_if_no_node_and_no_apply_thread_then_does_too_much() {
         (WRITES, 4_320, 120, "and apply entries"),
     ] {
         let mut world = cluster(3, load, Vec::new());
-        (world.costs, world.write_percent, world.apply_us) =
-            (Some(costs), 100 * u64::from(costs.follower > 0), apply_us);
+        world.costs = Some(costs);
+        world.write_percent = 100 * u64::from(costs.follower > 0);
+        world.apply_us = apply_us;
         world.set(GroupBytes, 200 << 20);
         world.run_until("move");
         world.run(2);
@@ -357,7 +374,8 @@ fn groups_are_joined_only_if_no_node_and_no_apply_thread_then_does_too_much() {
 #[test]
 fn a_load_that_comes_and_goes_is_not_followed_forever() {
     let mut world = cluster(3, 0, Vec::new());
-    (world.costs, world.write_percent) = (Some(READS), 0);
+    world.costs = Some(READS);
+    world.write_percent = 0;
     // Too large for its routes to merge.
     world.keys.iter_mut().for_each(|key| key.bytes = 24 << 20);
     let cycle = |world: &mut World| {

@@ -29,7 +29,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_waits_only_for_the_places_of_other_tenants() {
-        let (turns, permits) = (&Turns::new(4), &Semaphore::new(0));
+        let turns = &Turns::new(4);
+        let permits = &Semaphore::new(0);
         let [a, b] = [1, 2].map(|id| Tenant::Keyspace(drover_types::KeyspaceId(id)));
         let request = |tenant| async move { turns.wait(tenant, permits.acquire()).await.map(|_| tenant).unwrap() };
         let mut all: FuturesUnordered<_> =

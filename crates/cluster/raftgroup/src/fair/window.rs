@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn the_window_follows_the_rate_and_the_distance() {
-        let (mut window, ms) = (Window::INITIAL, |ms: usize| Duration::from_millis(ms as u64));
+        let mut window = Window::INITIAL;
+        let ms = |ms: usize| Duration::from_millis(ms as u64);
         for (kib_per_ms, trip, expected_kib) in [(500, 0, 20_000), (25, 0, 1_000), (25, 160, 5_000), (1, 0, 256)] {
             for _ in 0..50 {
                 window.entry_finished(window.cost(0), ms(trip + (window.cost(0) >> 10) / kib_per_ms), ms(trip));

@@ -36,7 +36,8 @@ impl Group {
         if request.key_count() == 0 {
             return;
         }
-        let (now, units) = (began.elapsed(), request.units());
+        let now = began.elapsed();
+        let units = request.units();
         self.stats.add_load(units);
         let txn_keys = LazyCell::new(|| request.txn_keys());
         let keys = |random: usize| (request.key(random % request.key_count()), (*txn_keys).clone());

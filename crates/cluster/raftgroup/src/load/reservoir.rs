@@ -59,7 +59,9 @@ mod tests {
     fn the_sample_is_uniform_and_few_items_are_built() {
         let mut tenths = [0_u32; 10];
         for seed in 0..100 {
-            let (mut reservoir, mut random, built) = (Reservoir::new(), SmallRng::seed_from_u64(seed), Cell::new(0));
+            let mut reservoir = Reservoir::new();
+            let mut random = SmallRng::seed_from_u64(seed);
+            let built = Cell::new(0);
             for batch in 0..1_000 {
                 reservoir.offer(1_000, &mut random, |_| {
                     built.set(built.get() + 1);

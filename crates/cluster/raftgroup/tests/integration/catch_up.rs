@@ -44,14 +44,16 @@ fn applied(cluster: &Cluster, id: u64) -> u64 {
 async fn write(cluster: &Cluster, leader: u64, values: u64) {
     for _ in 0..values {
         cluster.put(leader, "k", &"x".repeat(VALUE_BYTES)).await.unwrap();
-        let (written, mut flushed) = (applied(cluster, leader), cluster.group(leader).fsm().flushed_log_id());
+        let written = applied(cluster, leader);
+        let mut flushed = cluster.group(leader).fsm().flushed_log_id();
         flushed.wait_for(|flushed| flushed.is_some_and(|flushed| flushed.index >= written)).await.unwrap();
     }
 }
 
 /// Returns how many values it took.
 async fn write_until(cluster: &Cluster, leader: u64, is_done: impl Fn() -> bool) -> u64 {
-    let (mut values, began) = (0, Instant::now());
+    let mut values = 0;
+    let began = Instant::now();
     while !is_done() {
         assert!(began.elapsed() < Duration::from_secs(60), "{values} values were not enough");
         write(cluster, leader, 1).await;
@@ -62,7 +64,8 @@ async fn write_until(cluster: &Cluster, leader: u64, is_done: impl Fn() -> bool)
 
 /// Fills the store with 8 to 16 MiB, and stops a follower. Returns the roles, and the follower's last entry.
 async fn fill_and_stop_one(cluster: &mut Cluster) -> ([u64; 3], u64) {
-    let (roles @ [leader, other, away], mut random) = (cluster.roles(), StdRng::seed_from_u64(1));
+    let roles @ [leader, other, away] = cluster.roles();
+    let mut random = StdRng::seed_from_u64(1);
     for n in 0..16 * MIB {
         let value: String = (0..VALUE_BYTES / 16).map(|_| format!("{:016x}", random.random::<u64>())).collect();
         cluster.put(leader, &n.to_string(), &value).await.unwrap();

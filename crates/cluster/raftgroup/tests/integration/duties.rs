@@ -75,7 +75,8 @@ impl Fixture {
 
     /// Whether the key has any version, including a tombstone.
     fn has_versions(&self, key: &'static str) -> bool {
-        let (fsm, key) = (self.group.fsm(), LogicalKey::plain(key));
+        let fsm = self.group.fsm();
+        let key = LogicalKey::plain(key);
         fsm.store().snapshot().newest(fsm.state().owned[0].shard, &key).unwrap().is_some()
     }
 }
@@ -159,7 +160,8 @@ async fn the_log_stays_bounded_and_a_slow_follower_gets_a_snapshot() {
     let purged = || purged(cluster.group(leader));
     let had = cluster.group(slow).fsm().applied_log_id().borrow().unwrap().index;
     let held = cluster.disk(slow).close();
-    let (large, deadline) = ("x".repeat(256 << 10), soon());
+    let large = "x".repeat(256 << 10);
+    let deadline = soon();
     let mut written = 0;
     while purged() <= had + 1 {
         assert!(Instant::now() < deadline, "purged only to {} after {written} puts past index {had}", purged());
@@ -194,7 +196,8 @@ async fn an_idle_replica_purges_entries_that_block_file_reclamation() {
     }
     let last = fixture.wait_for_flush().await;
     assert_eq!(purged(&fixture.group), 0);
-    let (mut index, deadline) = (0, soon());
+    let mut index = 0;
+    let deadline = soon();
     // Fill twenty more files, so that the log repeatedly reports this group as blocking reclamation.
     let mut more = 320;
     while more > 0 {

@@ -132,7 +132,9 @@ async fn the_keys_of_a_write_whose_outcome_is_unknown_stay_pending() {
 /// No heartbeat is sent during the test, so an expired lease stays expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_after_lease_expiry_contacts_a_quorum() {
-    let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
+    let heartbeat_ms = 20_000;
+    let election_min_ms = 60_000;
+    let election_max_ms = 61_000;
     let lease = ms(300);
     let lease_margin_ms = election_max_ms - 300;
     let options = GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms, ..long_timeouts() };
@@ -191,7 +193,9 @@ async fn read_index_does_not_trust_a_valid_lease() {
 /// Hazard H43.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_after_a_suspension_contacts_a_quorum() {
-    let (heartbeat_ms, election_min_ms, election_max_ms) = (20_000, 60_000, 61_000);
+    let heartbeat_ms = 20_000;
+    let election_min_ms = 60_000;
+    let election_max_ms = 61_000;
     let options =
         GroupOptions { heartbeat_ms, election_min_ms, election_max_ms, lease_margin_ms: 1_000, ..long_timeouts() };
     let cluster = Cluster::found(3, options).await;
@@ -221,7 +225,8 @@ async fn a_replica_with_stalled_apply_still_appends_entries() {
     let [leader, follower, offline] = cluster.roles();
     cluster.stop(offline).await;
     // Block apply: it cannot publish its progress while another thread borrows the watch.
-    let (applied, (release, held)) = (cluster.group(follower).fsm().applied_log_id(), std::sync::mpsc::channel::<()>());
+    let applied = cluster.group(follower).fsm().applied_log_id();
+    let (release, held) = std::sync::mpsc::channel::<()>();
     let holding = std::thread::spawn(move || {
         let borrowed = applied.borrow();
         let _ = held.recv();

@@ -20,7 +20,8 @@ async fn client_requests_count_by_their_size_and_housekeeping_does_not() {
     let read_ts = fixture.put("a", &"v".repeat(8 << 10)).await.unwrap();
     assert_eq!(group.stats().load(), 3);
 
-    let (buffer, limits) = (Bytes::from(vec![b'a'; 1 << 10]), ScanLimits::default());
+    let buffer = Bytes::from(vec![b'a'; 1 << 10]);
+    let limits = ScanLimits::default();
     let scan = |count_only| {
         let interval = Interval::all();
         ReadOp::Scan(ScanRequest {

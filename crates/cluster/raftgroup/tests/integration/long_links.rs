@@ -18,7 +18,8 @@ async fn small_entries_begin_while_many_are_in_flight_and_replace_late_timestamp
     cluster.delay(Duration::from_secs(1));
     // No entry ends, and each one that begins requests its timestamps.
     cluster.script.hold();
-    let (before, mut writes) = (cluster.script.requests(), FuturesUnordered::new());
+    let before = cluster.script.requests();
+    let mut writes = FuturesUnordered::new();
     while cluster.script.requests() < before + entries {
         writes.push(cluster.put(leader, "k", "v"));
         tokio::time::timeout(Duration::from_millis(100), writes.next()).await.expect_err("too few entries began");

@@ -11,7 +11,9 @@ use crate::support::{Fixture, observed, soon, waits};
 
 /// Each new proof contacts a quorum, and none expires during a test.
 fn lasting_proofs() -> GroupOptions {
-    let (election_min_ms, election_max_ms, lease_margin_ms) = (60_000, 120_000, 100_000);
+    let election_min_ms = 60_000;
+    let election_max_ms = 120_000;
+    let lease_margin_ms = 100_000;
     GroupOptions { election_min_ms, election_max_ms, lease_margin_ms, read_index: true, ..long_timeouts() }
 }
 

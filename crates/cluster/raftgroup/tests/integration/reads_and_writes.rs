@@ -243,7 +243,8 @@ async fn a_value_with_an_expiry_takes_one_proof_and_one_timestamp_until_it_expir
 async fn a_key_that_is_renewed_during_a_read_is_never_absent() {
     let fixture = Fixture::new().await;
     fixture.write(WriteKind::Put { key: "a".into(), value: "old".into(), ttl_ms: Some(1) }, None).await.unwrap();
-    let (seen, mut read) = (fixture.script.requests(), Box::pin(fixture.get("a", None)));
+    let seen = fixture.script.requests();
+    let mut read = Box::pin(fixture.get("a", None));
     fixture.script.hold();
     tokio::select! {
         early = &mut read => panic!("{early:?}"),
@@ -309,7 +310,8 @@ async fn a_range_delete_is_cut_into_bounded_batches() {
         futures::future::try_join_all(writes).await.unwrap();
     }
     let mut rest = Some(Interval::all());
-    let (mut deleted_keys, mut batches) = (0, 0);
+    let mut deleted_keys = 0;
+    let mut batches = 0;
     while let Some(interval) = rest.take() {
         let kind = WriteKind::DeleteRange { interval, resume: None };
         let Outcome::RangeDeleted { deleted, resume, .. } = fixture.write(kind, None).await.unwrap() else { panic!() };

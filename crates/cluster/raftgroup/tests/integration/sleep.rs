@@ -13,7 +13,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Polls the leader as if a minute passed each time.
 async fn put_to_sleep(group: &Group) {
-    let (mut now, deadline) = (Instant::now(), soon());
+    let mut now = Instant::now();
+    let deadline = soon();
     while group.poll_sleep(Duration::from_secs(1), now).is_none() {
         assert!(Instant::now() < deadline, "the leader stays awake");
         now += Duration::from_secs(60);

@@ -71,7 +71,8 @@ async fn a_latest_read_waits_for_the_transaction_that_was_pending_when_it_arrive
     assert!(write.as_mut().now_or_never().is_none());
     fixture.script.wait_for_request(requests).await;
     // All written keys are pending, both primary and secondary. Keys that were only read are not.
-    let (mut a, mut z) = (Box::pin(fixture.get("a", None)), Box::pin(fixture.get("z", None)));
+    let mut a = Box::pin(fixture.get("a", None));
+    let mut z = Box::pin(fixture.get("z", None));
     assert!(waits(&fixture, &mut a, "c").await);
     assert!(waits(&fixture, &mut z, "c").await);
     fixture.script.release();
@@ -208,7 +209,8 @@ async fn deleted_keys_in_a_range_that_was_read_do_not_count_as_rows() {
     let mut last = Timestamp::ZERO;
     // Validate the range both ways: in a one-entry commit, and in the refresh that other transactions use.
     let both = |id: u8, start_ts: Timestamp| {
-        let (fixture, queue) = (&fixture, queue.clone());
+        let fixture = &fixture;
+        let queue = queue.clone();
         async move {
             let reads = ReadSet { keys: Vec::new(), intervals: vec![queue] };
             let commit_ts = fixture.put("other", "asks what time it is").await.unwrap();
@@ -264,7 +266,8 @@ async fn a_write_that_waited_for_a_reservation_is_not_refused_by_the_locks_of_it
     let reserve = |lease| {
         fixture.group.serve_reservation(Reservation::new(txn.id, vec![Interval::point("a")], lease), observed(), soon())
     };
-    let (primary, mutations) = ("p".into(), vec![Mutation { key: "a".into(), update: TxnUpdate::Delete }]);
+    let primary = "p".into();
+    let mutations = vec![Mutation { key: "a".into(), update: TxnUpdate::Delete }];
     let prepare = TxnPrepare {
         txn,
         start_ts,

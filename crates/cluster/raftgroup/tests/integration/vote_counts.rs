@@ -34,7 +34,8 @@ async fn acknowledged(cluster: &Cluster) {
 async fn with_usual_followers() -> (Cluster, [u64; 3]) {
     let mut cluster = Cluster::found(3, stopped_clock()).await;
     let roles @ [leader, a, b] = cluster.roles();
-    (cluster.options.election_min_ms, cluster.options.election_max_ms) = (1_000, 2_000);
+    cluster.options.election_min_ms = 1_000;
+    cluster.options.election_max_ms = 2_000;
     for follower in [a, b] {
         cluster.stop(follower).await;
         cluster.start(follower).await;

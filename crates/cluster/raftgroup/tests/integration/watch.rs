@@ -11,7 +11,9 @@ use crate::support::{Fixture, observed, soon, waits};
 
 /// The commit timestamps of "a" above `after`.
 async fn events(group: &Group, after: Timestamp, deadline: Instant) -> Result<Vec<Timestamp>, Error> {
-    let (interval, from, through) = (Interval::point("a"), Position::after(after), after.checked_add(1_000).unwrap());
+    let interval = Interval::point("a");
+    let from = Position::after(after);
+    let through = after.checked_add(1_000).unwrap();
     let observed = observed().unwrap();
     let spans = vec![SpanRead { interval, observed, topic: Topic(0), from, through, previous: false, max_bytes: 999 }];
     let reply = group.serve_read(ReadOp::Watch(WatchOp::Read { node: NodeId(1), spans }), None, None, deadline).await?;
@@ -39,7 +41,8 @@ async fn a_leader_that_is_cut_off_stops_answering_polls() {
     let [old, a, b] = cluster.roles();
     cluster.cut(old, a);
     cluster.cut(old, b);
-    let (mut term, deadline) = (0, soon());
+    let mut term = 0;
+    let deadline = soon();
     let error = loop {
         assert!(Instant::now() < deadline, "the polls keep reporting that nothing has changed");
         match cluster

@@ -52,7 +52,8 @@ impl Listing {
         let _turn = if new_bytes > LARGE { Some(turns.acquire().await) } else { None };
         let mut files = Vec::new();
         for id in ids {
-            let (name, path) = (id.0.clone(), dir.join(&id.0));
+            let name = id.0.clone();
+            let path = dir.join(&id.0);
             if let Some(&content) = self.known.get(&id) {
                 files.push(ManifestFile { name, content });
                 continue;

@@ -11,7 +11,8 @@ pub(crate) struct Outgoing(Mutex<Vec<Weak<Mutex<SnapshotProgress>>>>);
 impl Outgoing {
     /// Lists a transfer until the result is dropped.
     pub(super) fn track(&self, start: SnapshotProgress) -> Arc<Mutex<SnapshotProgress>> {
-        let (progress, mut all) = (Arc::new(Mutex::new(start)), self.0.lock());
+        let progress = Arc::new(Mutex::new(start));
+        let mut all = self.0.lock();
         all.retain(|other| other.strong_count() > 0);
         all.push(Arc::downgrade(&progress));
         progress

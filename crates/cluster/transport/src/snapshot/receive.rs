@@ -117,7 +117,8 @@ impl Receiver {
         let slot = self.slot(group, ReplicaId(request.replica_id))?;
         let dir = self.service.snapshot_staging_dir(group);
         let mut progress = Arc::clone(&slot).lock_owned().await;
-        let (service, all) = (Arc::clone(&self.service), Arc::clone(&self.expected));
+        let service = Arc::clone(&self.service);
+        let all = Arc::clone(&self.expected);
         if files.is_empty() && service.room_for_snapshot(0).is_ok() {
             return Ok(Vec::new());
         }
@@ -208,7 +209,8 @@ impl Receiver {
         request: v1::InstallSnapshotRequest,
         stats: &PeerStats,
     ) -> Result<pb::Vote, Error> {
-        let (group, replica) = (GroupId(request.group_id), ReplicaId(request.replica_id));
+        let group = GroupId(request.group_id);
+        let replica = ReplicaId(request.replica_id);
         let vote = codec::leader_vote(request.vote.as_ref()).map_err(invalid)?;
         let slot = self.slot(group, replica)?;
         let mut progress = slot.lock_owned().await;

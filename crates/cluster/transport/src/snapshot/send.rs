@@ -103,7 +103,8 @@ pub(crate) async fn send(
         pool.outgoing.track(v1::SnapshotProgress { group_id: group.0, to_node: node.0, sent_bytes, total_bytes });
     if let Err(error) = transfer.chunks(dir, parts.clone(), &progress).await {
         // The cause may be a file that was damaged after it was verified, so read those of this attempt again.
-        let (reached, mut start) = (progress.lock().sent_bytes, sent_bytes);
+        let reached = progress.lock().sent_bytes;
+        let mut start = sent_bytes;
         for part in parts {
             if start <= reached {
                 listing.forget(&part.name);
@@ -187,7 +188,8 @@ impl Transfer<'_> {
         }
         let tuning = &self.pool.options().tuning;
         let stall = Duration::from_millis(tuning.snapshot_stall_ms);
-        let (max_bytes, rate) = (tuning.snapshot_chunk_bytes, self.pool.snapshot_rate.bytes_per_second());
+        let max_bytes = tuning.snapshot_chunk_bytes;
+        let rate = self.pool.snapshot_rate.bytes_per_second();
         let counted = Arc::clone(&self.pool.transfers.sending);
         let chunk_bytes = move || chunk_bytes(max_bytes, rate, Arc::strong_count(&counted) - 1);
         let (read, mut pieces) = mpsc::channel::<io::Result<(u32, u64, Bytes)>>(2);
@@ -200,7 +202,8 @@ impl Transfer<'_> {
                 self.pool.snapshot_rate.pass(data.len()).await;
                 let bytes = data.len() as u64;
                 let crc = crc_fast::crc32_iscsi(&data);
-                let (group_id, snapshot_id) = (self.group.0, self.id.clone());
+                let group_id = self.group.0;
+                let snapshot_id = self.id.clone();
                 let chunk = v1::SnapshotChunk { group_id, snapshot_id, file, offset, data, crc };
                 match timeout(stall, out.send(chunk)).await {
                     Ok(Ok(())) => PeerStats::add(&self.peer.stats.snapshot_bytes_sent, bytes),
@@ -275,7 +278,8 @@ async fn read_files(
     out: mpsc::Sender<io::Result<(u32, u64, Bytes)>>,
 ) {
     for part in parts {
-        let (path, from) = (dir.join(&part.name), part.from);
+        let path = dir.join(&part.name);
+        let from = part.from;
         let mut file = pooled(move || open_at(&path, from)).await;
         let mut offset = from;
         while offset < part.bytes {
@@ -287,7 +291,8 @@ async fn read_files(
             if out.send(Ok((part.file, offset, data))).await.is_err() {
                 return;
             }
-            (file, offset) = (Ok(open), offset + length);
+            file = Ok(open);
+            offset += length;
         }
     }
 }

@@ -101,7 +101,8 @@ impl Staging {
         if length > 0 {
             sync_and_evict(&file)?;
         }
-        let (path, checked) = (self.path_of(content), Arc::clone(&self.checked));
+        let path = self.path_of(content);
+        let checked = Arc::clone(&self.checked);
         Ok(PartFile { file, path, length, content, synced: length, checked })
     }
 
@@ -224,7 +225,8 @@ mod tests {
     fn stale_content_and_old_installations_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let staging = Staging::open(dir.path().to_owned(), true).unwrap();
-        let (old, kept) = (file("old", b"old"), file("kept", b"kept"));
+        let old = file("old", b"old");
+        let kept = file("kept", b"kept");
         staging.append_to(old.content).unwrap().write(b"old").unwrap();
         staging.append_to(kept.content).unwrap().write(b"ke").unwrap();
         fs::create_dir(dir.path().join("install-77")).unwrap();

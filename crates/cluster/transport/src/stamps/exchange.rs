@@ -31,7 +31,8 @@ impl PeerPool {
         stop: CancellationToken,
     ) {
         let Some(stamps) = self.identities().stamps.clone() else { return };
-        let (mut verdict, has_sent) = (stamps.verdict.subscribe(), !stamps.state.lock().record.told.is_empty());
+        let mut verdict = stamps.verdict.subscribe();
+        let has_sent = !stamps.state.lock().record.told.is_empty();
         let rounds = async {
             if !has_sent {
                 tokio::select! {
@@ -57,7 +58,8 @@ impl PeerPool {
 
     /// Each round saves what this node has heard. With `sends`, it also raises and sends the node's own stamps.
     async fn run_rounds(self: &Arc<Self>, stamps: &Arc<Stamps>, sends: bool) {
-        let (mut last_turns, mut has_failed) = (BTreeMap::new(), false);
+        let mut last_turns = BTreeMap::new();
+        let mut has_failed = false;
         for round in 0..u64::MAX {
             let new = std::mem::take(&mut stamps.state.lock().new);
             last_turns.retain(|peer, _| !new.contains(peer));
@@ -65,7 +67,8 @@ impl PeerPool {
             peers.retain(|peer| self.is_connected(*peer) || !guards::on(Guard::StampRisesWhenConnected));
             peers.sort_by_key(|peer| last_turns.get(peer).copied());
             peers.truncate(PEERS_PER_ROUND.max(new.len()));
-            let (saving, raised) = (Arc::clone(stamps), peers.clone());
+            let saving = Arc::clone(stamps);
+            let raised = peers.clone();
             let error = blocking::aside(move || saving.save(&raised)).await.ok().and_then(Result::err);
             if let (false, Some(error)) = (std::mem::replace(&mut has_failed, error.is_some()), error) {
                 tracing::warn!(%error, "cannot save the stamps, so peers would not notice a restored image; check the disk");
@@ -81,7 +84,8 @@ impl PeerPool {
 
     /// Sends the last durable stamp. A later round makes up for a failure.
     async fn send_stamp(self: Arc<Self>, stamps: Arc<Stamps>, peer: NodeId) -> Option<()> {
-        let (connection, stamp) = (self.peer(peer).ok()?.current()?, stamps.state.lock().record.told_to(peer));
+        let connection = self.peer(peer).ok()?.current()?;
+        let stamp = stamps.state.lock().record.told_to(peer);
         let request = connection.request(v1::IdentifyRequest {
             cluster_id: Bytes::copy_from_slice(&self.me.cluster_id.0),
             node_id: self.me.node_id.0,
@@ -97,7 +101,8 @@ impl PeerPool {
     /// Returns what this node knows of the caller, and records its stamp unless it is a duplicate.
     pub(crate) async fn identify(&self, caller: v1::IdentifyRequest) -> Result<Option<v1::Witness>, Error> {
         let Some(stamps) = &self.identities().stamps else { return Ok(None) };
-        let (node, duplicate) = (NodeId(caller.node_id), self.find_duplicate(stamps, &caller).await?);
+        let node = NodeId(caller.node_id);
+        let duplicate = self.find_duplicate(stamps, &caller).await?;
         if duplicate.is_empty() && caller.stamp > 0 {
             stamps.hear(node, caller.process, caller.stamp);
         }
@@ -107,7 +112,8 @@ impl PeerPool {
     /// Returns the refusal for a caller whose node runs as another process, or else an empty string. Only that process
     /// can say so: a connection to it may have outlived it.
     async fn find_duplicate(&self, stamps: &Stamps, caller: &v1::IdentifyRequest) -> Result<String, Error> {
-        let (me, node) = (&self.me, NodeId(caller.node_id));
+        let me = &self.me;
+        let node = NodeId(caller.node_id);
         let is_this_node =
             caller.cluster_id == me.cluster_id.0.as_slice() && caller.store_id == me.store_id.0.as_slice();
         if is_this_node && caller.process != stamps.process && guards::on(Guard::CopyRefused) {

@@ -71,7 +71,8 @@ impl Stamps {
     /// # Errors
     /// If the file cannot be read.
     pub fn open(log_dir: &Path, process: u64) -> io::Result<Self> {
-        let (dir, path) = (Anchor::open(log_dir)?, log_dir.join(Self::FILE));
+        let dir = Anchor::open(log_dir)?;
+        let path = log_dir.join(Self::FILE);
         let record = match std::fs::read(&path) {
             Ok(bytes) => Record::from_file(&bytes).unwrap_or_else(|| {
                 tracing::warn!(path = %path.display(), "the file is damaged, so peers will distrust this node's log");
@@ -81,7 +82,8 @@ impl Stamps {
             Err(error) => return Err(error),
         };
         dir.check()?;
-        let (saved, state) = (Mutex::new(record.clone()), Mutex::new(State { record, ..State::default() }));
+        let saved = Mutex::new(record.clone());
+        let state = Mutex::new(State { record, ..State::default() });
         Ok(Self { dir, process, state, saved, wake: Notify::new(), verdict: watch::Sender::new(None), tolerance: None })
     }
 

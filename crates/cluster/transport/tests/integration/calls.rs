@@ -13,7 +13,8 @@ use crate::proxy::Proxy;
 
 #[tokio::test]
 async fn concurrent_calls_share_frames_and_get_their_own_responses() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     let keys = ["", "a", "bb", "ccc", "dddd"];
     let responses = join_all((0..1_000).map(|n| a.call(b.id, keys[n % keys.len()]))).await;
@@ -61,8 +62,8 @@ async fn the_overflow_link_has_its_own_capacity() {
         // The test service rejects every write that reaches it.
         for (overflow, expected) in [(false, Reason::Overloaded), (true, Reason::InvalidArgument)] {
             let body = Some(v1::group_request::Body::Write(v1::GroupWrite::default()));
-            let (request, deadline) =
-                (v1::GroupRequest { body, ..Default::default() }, Instant::now() + Duration::from_secs(30));
+            let request = v1::GroupRequest { body, ..Default::default() };
+            let deadline = Instant::now() + Duration::from_secs(30);
             let response = a.pool.group_call(b.id, request, overflow, deadline).await.unwrap();
             assert_eq!(drover_wire::decode_group_response(response).unwrap_err().reason, expected);
         }
@@ -75,7 +76,8 @@ async fn the_overflow_link_has_its_own_capacity() {
 
 #[tokio::test]
 async fn timestamps_and_the_errors_of_the_oracle_come_through() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     let deadline = Instant::now() + Duration::from_secs(30);
     let ask = |count| a.pool.ask_oracle(b.id, v1::TimestampRequest { count, ..Default::default() }, deadline);
@@ -86,7 +88,8 @@ async fn timestamps_and_the_errors_of_the_oracle_come_through() {
 
 #[tokio::test]
 async fn an_export_streams_chunks_until_an_error() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     let request = v1::ExportRangeVersionsRequest { bytes: 3, ..Default::default() };
     let deadline = Instant::now() + Duration::from_secs(30);
@@ -98,7 +101,8 @@ async fn an_export_streams_chunks_until_an_error() {
 
 #[tokio::test]
 async fn an_import_succeeds_is_refused_or_times_out_as_unknown() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     let import = |job_id, deadline| {
         let command = Some(stored::MoveCommand { job_id, ..Default::default() });
@@ -115,7 +119,8 @@ async fn an_import_succeeds_is_refused_or_times_out_as_unknown() {
 
 #[tokio::test]
 async fn a_lost_connection_fails_sent_calls_as_unknown_and_is_replaced() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let proxy = Proxy::start(b.address.clone()).await;
     a.pool.set_address(b.id, &proxy.address);
     assert_eq!(a.call(b.id, "x").await, Ok(1));
@@ -147,7 +152,8 @@ async fn a_call_to_a_dead_or_unknown_peer_was_not_sent() {
 
 #[tokio::test]
 async fn a_sent_call_times_out_with_an_unknown_outcome() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     assert_eq!(a.call(b.id, "x").await, Ok(1));
     let error = a.call_within(b.id, "hang", Duration::from_millis(50)).await.unwrap_err();
@@ -171,7 +177,8 @@ async fn a_peer_that_does_not_answer_pings_is_noticed() {
 
 #[tokio::test]
 async fn a_new_address_replaces_the_connection() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     a.pool.set_address(b.id, &dead);
     assert!(a.call(b.id, "x").await.is_err());
@@ -184,7 +191,9 @@ async fn a_new_address_replaces_the_connection() {
 
 #[tokio::test]
 async fn a_peer_is_found_at_a_fallback_address() {
-    let (a, b, c) = (TestNode::start(1).await, TestNode::start(2).await, TestNode::start(3).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
+    let c = TestNode::start(3).await;
     let dead = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     a.pool.add_fallback_address(b.id, &b.address);
     a.pool.add_fallback_address(b.id, &c.address);
@@ -235,7 +244,8 @@ async fn an_oversized_message_is_refused_before_it_is_sent() {
 
 #[tokio::test]
 async fn an_oversized_response_does_not_close_the_connection() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     assert_eq!(a.call(b.id, "x").await, Ok(1));
     let limit = u32::try_from(Tuning::default().max_message_bytes).unwrap();

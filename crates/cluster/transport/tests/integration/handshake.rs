@@ -18,7 +18,8 @@ async fn nodes_of_different_clusters_refuse_each_other() {
 
 #[tokio::test]
 async fn a_call_to_the_wrong_node_is_refused() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(NodeId(3), &b.address);
     let error = a.call(NodeId(3), "x").await.unwrap_err();
     assert_eq!((error.sent, error.reason), (Sent::NotSent, Reason::WrongNode), "{error}");
@@ -26,7 +27,8 @@ async fn a_call_to_the_wrong_node_is_refused() {
 
 #[tokio::test]
 async fn a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_when_it_is_called() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     a.pool.set_address(b.id, &b.address);
     b.pool.set_address(a.id, &a.address);
     assert_eq!(a.call(b.id, "x").await, Ok(1));
@@ -49,7 +51,8 @@ async fn a_peer_whose_data_directory_was_replaced_is_refused_when_it_calls_and_w
 
 #[tokio::test]
 async fn identities_outlive_a_restart() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     b.pool.set_address(a.id, &a.address);
     assert_eq!(b.call(a.id, "x").await, Ok(1));
     let reopened = PeerIdentities::open(a.dir.path().join("peers")).unwrap();

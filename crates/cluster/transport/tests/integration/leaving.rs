@@ -48,7 +48,8 @@ async fn two_stopping_nodes_do_not_both_count_on_each_other() {
 
 #[tokio::test]
 async fn a_reconnected_node_is_no_longer_leaving() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let proxy = Proxy::start(a.address.clone()).await;
     b.pool.set_address(a.id, &proxy.address);
     assert_eq!(b.call(a.id, "x").await, Ok(1));
@@ -60,7 +61,8 @@ async fn a_reconnected_node_is_no_longer_leaving() {
 
 #[tokio::test]
 async fn an_unresponsive_peer_does_not_count_as_remaining() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let proxy = Proxy::start(b.address.clone()).await;
     a.pool.set_address(b.id, &proxy.address);
     assert_eq!(a.call(b.id, "x").await, Ok(1));

@@ -36,8 +36,11 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let allowance = Arc::new(AtomicU64::new(u64::MAX));
-        let (generation, held) = (Arc::new(watch::Sender::new(0)), Arc::new(watch::Sender::new(Held::default())));
-        let (bytes, cut, holds) = (Arc::clone(&allowance), Arc::clone(&generation), Arc::clone(&held));
+        let generation = Arc::new(watch::Sender::new(0));
+        let held = Arc::new(watch::Sender::new(Held::default()));
+        let bytes = Arc::clone(&allowance);
+        let cut = Arc::clone(&generation);
+        let holds = Arc::clone(&held);
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let Ok(server) = TcpStream::connect(&target).await else { continue };
@@ -71,7 +74,8 @@ async fn run(
     mut cut: watch::Receiver<u64>,
     held: watch::Receiver<Held>,
 ) {
-    let (mut requests, mut responses) = (held.clone(), held);
+    let mut requests = held.clone();
+    let mut responses = held;
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
     let up = async {

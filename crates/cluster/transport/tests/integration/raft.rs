@@ -188,7 +188,9 @@ async fn only_a_transfer_by_the_current_leader_overrides_its_lease() {
     let leader = leader_of(&replicas);
     leader.write("one".into()).await;
     let others: Vec<&Replica> = replicas.iter().filter(|replica| replica.node.id != leader.node.id).collect();
-    let (candidate, voter, term) = (&others[0].node, &others[1].node, leader.term());
+    let candidate = &others[0].node;
+    let voter = &others[1].node;
+    let term = leader.term();
     let mut network =
         candidate.pool.raft_network(GROUP).new_client(voter.id.0, &Node::new(&voter.address, REPLICA)).await;
     let last = Some(crate::endpoint::log_id(term, 1_000));

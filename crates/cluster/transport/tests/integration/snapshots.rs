@@ -99,7 +99,8 @@ async fn a_snapshot_arrives_whole_and_leaves_nothing_behind() {
     assert_eq!(*recorder.installed.lock().unwrap(), [files(1)]);
     assert_eq!(staged(&b), Files::new());
     assert!(!a.dir.path().join("s").exists());
-    let (sent, received) = (a.stats_of(b.id), b.stats_of(a.id));
+    let sent = a.stats_of(b.id);
+    let received = b.stats_of(a.id);
     assert_eq!(sent.snapshot_bytes_sent, TOTAL, "duplicate content is sent once");
     assert_eq!(received.snapshot_bytes_received, sent.snapshot_bytes_sent);
     assert_eq!((sent.snapshots_sent, received.snapshots_received), (1, 1));
@@ -108,7 +109,8 @@ async fn a_snapshot_arrives_whole_and_leaves_nothing_behind() {
 #[tokio::test]
 async fn a_peer_below_the_version_floor_gets_no_snapshot() {
     let old = drover_transport::PeerOptions { version: "0.7.4".to_owned(), ..options(2, 1, 2, tuning()) };
-    let (a, b) = (TestNode::start(1).await, TestNode::start_with(old).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start_with(old).await;
     b.set_group(GROUP, Arc::new(Recorder::new(Appends::Never)));
     for (floor, is_sent) in [("0.8", false), ("0.7", true)] {
         let mut factory = a.pool.raft_network(GROUP).with_version_floor(|| floor.parse().unwrap());
@@ -233,7 +235,8 @@ async fn a_node_without_free_space_refuses_and_discards_a_snapshot() {
 
 #[tokio::test]
 async fn a_snapshot_is_not_read_if_the_peer_refuses_it() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let mut network = network(&a, &b.address).await;
     let nothing = Snapshot { meta: meta(), snapshot: SnapshotDir::new(a.dir.path().join("nothing")) };
     let refused = send(&mut network, nothing).await.unwrap_err().to_string();
@@ -297,7 +300,8 @@ async fn a_staged_file_that_was_damaged_is_found_and_sent_again() {
 
 #[tokio::test]
 async fn a_snapshot_for_a_group_without_replica_is_refused() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let mut network = network(&a, &b.address).await;
     let refused = send(&mut network, snapshot(a.dir.path(), "s", &files(1))).await.unwrap_err();
     assert!(refused.to_string().contains("does not hold replica 3 of group 7"), "{refused}");
@@ -322,7 +326,8 @@ fn offer(names: &[&str], content: &[u8]) -> v1::OfferSnapshotRequest {
 
 fn chunk(offset: u64, data: &'static [u8]) -> v1::SnapshotChunk {
     let crc = crc_fast::crc32_iscsi(data);
-    let (group_id, snapshot_id) = (GROUP.0, "it".to_owned());
+    let group_id = GROUP.0;
+    let snapshot_id = "it".to_owned();
     v1::SnapshotChunk { group_id, snapshot_id, file: 0, offset, data: Bytes::from_static(data), crc }
 }
 
@@ -391,7 +396,8 @@ async fn invalid_chunks_are_refused_and_the_transfer_continues() {
 #[tokio::test]
 async fn a_later_offer_ends_the_earlier_transfer() {
     let (_a, b, _) = pair(tuning()).await;
-    let (old, new) = (RawPeer::connect_as(&b, 1).await, RawPeer::connect_as(&b, 3).await);
+    let old = RawPeer::connect_as(&b, 1).await;
+    let new = RawPeer::connect_as(&b, 3).await;
     old.client().offer_snapshot(old.request(offer(&["f"], b"hello world"))).await.unwrap();
     let taken = old.client().send_snapshot(old.request(stream::iter([chunk(0, b"hello")]))).await.unwrap();
     assert_eq!(taken.into_inner().received_bytes, 5);

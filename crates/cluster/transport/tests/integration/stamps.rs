@@ -31,7 +31,8 @@ impl Running {
     async fn start_with(id: u64, log: &Path, allowed: impl Future<Output = ()> + Send + 'static) -> Self {
         let stamps = Stamps::open(log, rand::random()).unwrap();
         let node = TestNode::start_stamped(options(id, 1, id as u8, tuning()), Some(stamps)).await;
-        let (evidence, stop) = (Arc::new(OnceLock::new()), CancellationToken::new());
+        let evidence = Arc::new(OnceLock::new());
+        let stop = CancellationToken::new();
         let reported = Arc::clone(&evidence);
         let distrust = move |why: String| reported.set(why).unwrap();
         let task = tokio::spawn(Arc::clone(&node.pool).exchange_stamps(allowed, distrust, stop.clone()));
@@ -83,7 +84,8 @@ fn image_of(log: &TempDir) -> TempDir {
 
 /// Runs node 1 until the peer has a new stamp. Returns false if the peer exposes it instead.
 async fn meets(log: &TempDir, peer_id: u64, peer_log: &TempDir) -> bool {
-    let (node, peer) = (Running::start(1, log.path()).await, Running::start(peer_id, peer_log.path()).await);
+    let node = Running::start(1, log.path()).await;
+    let peer = Running::start(peer_id, peer_log.path()).await;
     let before = peer.heard().await;
     let is_accepted = node.reaches(&peer).await;
     if is_accepted {
@@ -98,14 +100,16 @@ async fn meets(log: &TempDir, peer_id: u64, peer_log: &TempDir) -> bool {
 async fn only_an_older_image_is_exposed_whichever_side_connects() {
     let [log, peer_log, without_stamps, damaged] = dirs();
     assert!(meets(&log, 2, &peer_log).await);
-    let (image, peer_image) = (image_of(&log), image_of(&peer_log));
+    let image = image_of(&log);
+    let peer_image = image_of(&peer_log);
     assert!(meets(&log, 2, &peer_log).await);
     let mut bytes = std::fs::read(log.path().join(Stamps::FILE)).unwrap();
     bytes[5] ^= 0x40;
     std::fs::write(damaged.path().join(Stamps::FILE), bytes).unwrap();
     for old in [&image_of(&image), &without_stamps, &damaged] {
         assert!(!meets(old, 2, &peer_log).await);
-        let (node, peer) = (Running::start(1, old.path()).await, Running::start(2, peer_log.path()).await);
+        let node = Running::start(1, old.path()).await;
+        let peer = Running::start(2, peer_log.path()).await;
         assert!(!peer.reaches(&node).await);
         assert_eq!((node.stop().await, peer.stop().await), (true, false));
     }
@@ -129,7 +133,8 @@ async fn a_restored_node_does_not_catch_up_away_from_its_witness() {
     let [log, image, witness, stranger] = dirs();
     assert!(meets(&log, 2, &witness).await);
     for _ in 0..5 {
-        let (node, other) = (Running::start(1, image.path()).await, Running::start(3, stranger.path()).await);
+        let node = Running::start(1, image.path()).await;
+        let other = Running::start(3, stranger.path()).await;
         // Node 3 refuses the handshakes for node 2, which thus stays unreachable.
         node.node.pool.set_address(NodeId(2), &other.node.address);
         let before = other.heard().await;
@@ -160,7 +165,8 @@ async fn a_node_that_cannot_write_connects_but_sends_no_new_stamp() {
     assert!(meets(&log, 2, &peer_log).await);
     let obstacle = log.path().join("STAMPS.tmp");
     std::fs::create_dir(&obstacle).unwrap();
-    let (node, peer) = (Running::start(1, log.path()).await, Running::start(2, peer_log.path()).await);
+    let node = Running::start(1, log.path()).await;
+    let peer = Running::start(2, peer_log.path()).await;
     assert!(node.reaches(&peer).await);
     assert_eq!(peer.identify(99).await, None, "a stamp needs a session");
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -174,7 +180,8 @@ async fn a_release_without_stamps_is_refused_once_its_node_has_sent_one() {
     let [log, peer_log, stranger] = dirs();
     assert!(meets(&log, 2, &peer_log).await);
     for (dir, expected) in [(&stranger, Ok(1)), (&peer_log, Err(Reason::WrongNode))] {
-        let (old, peer) = (TestNode::start(1).await, Running::start(2, dir.path()).await);
+        let old = TestNode::start(1).await;
+        let peer = Running::start(2, dir.path()).await;
         for (from, to) in [(&old, &peer.node), (&peer.node, &old)] {
             from.pool.set_address(to.id, &to.address);
             assert_eq!(from.call(to.id, "x").await.map_err(|error| error.reason), expected);
@@ -186,7 +193,8 @@ async fn a_release_without_stamps_is_refused_once_its_node_has_sent_one() {
 #[tokio::test]
 async fn more_peers_than_fit_a_round_take_turns() {
     let [log, peer_logs @ ..] = dirs::<12>();
-    let (node, mut peers) = (Running::start(1, log.path()).await, Vec::new());
+    let node = Running::start(1, log.path()).await;
+    let mut peers = Vec::new();
     for (id, dir) in (2..).zip(&peer_logs) {
         let peer = Running::start(id, dir.path()).await;
         assert!(node.reaches(&peer).await);
@@ -201,7 +209,8 @@ async fn more_peers_than_fit_a_round_take_turns() {
 #[tokio::test]
 async fn a_second_process_is_refused_and_neither_is_exposed() {
     let [log, peer_log, copied] = dirs();
-    let (original, peer) = (Running::start(1, log.path()).await, Running::start(2, peer_log.path()).await);
+    let original = Running::start(1, log.path()).await;
+    let peer = Running::start(2, peer_log.path()).await;
     assert!(original.reaches(&peer).await && peer.reaches(&original).await);
     peer.wait_heard_above(0).await;
     let copy = Running::start(1, copied.path()).await;

@@ -60,7 +60,8 @@ async fn requests_are_pipelined_and_responses_keep_their_order() {
 #[tokio::test]
 async fn a_peer_below_the_version_floor_gets_no_entry() {
     let old = drover_transport::PeerOptions { version: "0.7.4".to_owned(), ..options(2, 1, 2, tuning()) };
-    let (a, b) = (TestNode::start(1).await, TestNode::start_with(old).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start_with(old).await;
     b.set_group(GROUP, Arc::new(Recorder::new(Appends::AfterAll(1))));
     for (floor, is_sent) in [("0.8", false), ("0.7", true)] {
         let mut factory = a.pool.raft_network(GROUP).with_version_floor(|| floor.parse().unwrap());
@@ -156,7 +157,8 @@ async fn a_removed_peer_ends_its_streams_and_a_new_address_brings_it_back() {
 
 #[tokio::test]
 async fn a_stream_to_a_missing_replica_fails_without_affecting_other_calls() {
-    let (a, b) = (TestNode::start(1).await, TestNode::start(2).await);
+    let a = TestNode::start(1).await;
+    let b = TestNode::start(2).await;
     let mut network = network(&a, &b.address).await;
     let responses = run(&mut network, vec![request(1, 10)]).await;
     assert!(matches!(&responses[..], [Err(RPCError::Unreachable(_))]), "{responses:?}");

@@ -42,7 +42,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match &command {
         Command::Create { user, ttl } => {
             let new = change(Settle::Again, client.create_access_key(user, ttl.0)).await?;
-            let (id, secret, expires) = (new.id, new.secret, new.expires_unix_ms);
+            let id = new.id;
+            let secret = new.secret;
+            let expires = new.expires_unix_ms;
             if !global.json && std::io::stderr().is_terminal() {
                 notice(&format!("access key {id} {}, and its secret cannot be shown again", describe_expiry(expires)));
             }

@@ -77,15 +77,18 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match &command {
         Command::List => list(global, output).await,
         Command::Create(args @ Grants { name, .. }) => {
-            let (grants, client) = (args.parse(global)?, global.connect_cluster().await?);
+            let grants = args.parse(global)?;
+            let client = global.connect_cluster().await?;
             apply(global, output, ("role", name), client.create_role(name, &grants).map_ok(|()| "created")).await
         }
         Command::Grant(args @ Grants { name, .. }) => {
-            let (grants, client) = (args.parse_some(global)?, global.connect_cluster().await?);
+            let grants = args.parse_some(global)?;
+            let client = global.connect_cluster().await?;
             apply(global, output, ("role", name), client.add_grants(name, &grants).map_ok(changed)).await
         }
         Command::Revoke(args @ Grants { name, .. }) => {
-            let (grants, client) = (args.parse_some(global)?, global.connect_cluster().await?);
+            let grants = args.parse_some(global)?;
+            let client = global.connect_cluster().await?;
             apply(global, output, ("role", name), client.remove_grants(name, &grants).map_ok(|()| "changed")).await
         }
         Command::Delete { name } => {
@@ -96,7 +99,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 }
 
 async fn list(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
-    let (roles, notation) = (global.connect_cluster().await?.roles().await?, global.notation());
+    let roles = global.connect_cluster().await?.roles().await?;
+    let notation = global.notation();
     if global.json {
         let roles =
             roles.iter().map(|role| json!({ "role": role.name, "grants": grants_json(notation, &role.grants) }));

@@ -61,7 +61,9 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 Some(ttl) => change(Settle::Again, client.create_token(user, ttl)).await?,
                 None => change(Settle::Again, client.create_permanent_token(user)).await?,
             };
-            let (id, token, expires) = (new.id, new.token, new.expires_unix_ms);
+            let id = new.id;
+            let token = new.token;
+            let expires = new.expires_unix_ms;
             if !global.json && std::io::stderr().is_terminal() {
                 notice(&format!("token {id} {}, and cannot be shown again", describe_expiry(expires)));
             }
@@ -88,7 +90,8 @@ pub(super) fn list(global: &Global, member: &str, tokens: Vec<TokenInfo>, output
     let tokens = tokens.into_iter();
     if global.json {
         let tokens = tokens.map(|token| {
-            let (created, expires) = (token.created_unix_ms, token.expires_unix_ms);
+            let created = token.created_unix_ms;
+            let expires = token.expires_unix_ms;
             json!({ "id": token.id, "user": token.user, "created_unix_ms": created, "expires_unix_ms": expires })
         });
         output.json(&json!({ member: tokens.collect::<Vec<_>>() }))?;

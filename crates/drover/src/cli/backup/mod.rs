@@ -129,7 +129,8 @@ async fn close(repository: Repository) {
 }
 
 async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyhow::Result<()> {
-    let (keyspace, range) = (global.keyspace.clone(), args.range.interval(global.notation())?);
+    let keyspace = global.keyspace.clone();
+    let range = args.range.interval(global.notation())?;
     let hold = args.hold.unwrap_or(CreateOptions::default().hold);
     let mut options = CreateOptions { keyspace, range, incremental: args.incremental, at: args.at, hold };
     let recipients = args.recipients.load()?;
@@ -233,8 +234,8 @@ async fn verify(
     identities: Identities,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let (repository, progress) =
-        (args.repository.open_and_warn(Access::Read).await?.decrypt_with(identities), Progress::default());
+    let repository = args.repository.open_and_warn(Access::Read).await?.decrypt_with(identities);
+    let progress = Progress::default();
     let work = repository.verify(args.id.as_ref(), &progress);
     let verified = with_bar(&progress, Unit::Bytes, work).await.map_err(classify)?;
     if !verified.is_recorded {

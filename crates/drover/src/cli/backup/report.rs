@@ -150,7 +150,8 @@ pub fn show(
     chain: &[&Backup],
     output: &mut Output,
 ) -> io::Result<()> {
-    let (job, from) = (&backup.job, (backup.state == State::Complete).then(|| chain[0].job.at));
+    let job = &backup.job;
+    let from = (backup.state == State::Complete).then(|| chain[0].job.at);
     if global.json {
         let mut object = backup_json(global, catalog, backup);
         object["restorable_from"] = from.map(|at| at.to_string()).into();
@@ -190,7 +191,9 @@ pub fn created(
         return output.json(&backup_json(global, &Catalog::default(), backup));
     }
     let summary = backup.summary.expect("a complete backup has one");
-    let (id, rows, size) = (&backup.job.id, summary.rows, ByteSize(summary.bytes));
+    let id = &backup.job.id;
+    let rows = summary.rows;
+    let size = ByteSize(summary.bytes);
     output.line(&format!("{} backup {id}: {rows} rows, {size}, as of {}", kind(backup), moment(backup.job.at)))?;
     if !backup.job.recipients.is_empty() {
         output.line(&format!("encrypted to {}", backup.job.recipients.join(", ")))?;

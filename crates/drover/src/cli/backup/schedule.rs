@@ -40,7 +40,8 @@ pub async fn run(global: &Global, args: ScheduleArgs, output: &mut Output) -> an
 
 impl Scheduler<'_> {
     async fn repeat(&self, output: &mut Output) -> anyhow::Result<()> {
-        let (mut failures, pause) = (Failures::default(), (self.args.every / 2).min(MAX_WAIT));
+        let mut failures = Failures::default();
+        let pause = (self.args.every / 2).min(MAX_WAIT);
         loop {
             let runner = self.args.speed.runner(&self.repository, &self.cluster).encrypt_to(self.recipients.clone());
             let runner = runner.with_tokens(self.args.take.with_tokens).every(self.args.every);
@@ -48,7 +49,8 @@ impl Scheduler<'_> {
             let wait = match self.step(&runner, &mut failures, output).await.map_err(anyhow::Error::downcast::<Error>) {
                 Ok(wait) => wait,
                 Err(Ok(error)) => {
-                    let (status, cost) = (runner.progress().status(), started.elapsed() + pause);
+                    let status = runner.progress().status();
+                    let cost = started.elapsed() + pause;
                     if !failures.record(&error, &status, cost, self.args.retry_for) {
                         return Err(
                             classify(error).context("the schedule has stopped; remove the cause and start it again")

@@ -153,7 +153,8 @@ async fn follow(
         follower.report(&format_error(&error)).await;
         return Err(error);
     }
-    let (mut failures, mut warned) = (0_u32, Vec::new());
+    let mut failures = 0_u32;
+    let mut warned = Vec::new();
     loop {
         let reopened = async {
             if failures > 0 {
@@ -165,7 +166,8 @@ async fn follow(
             anyhow::Ok(())
         };
         // Step even if that failed, because the cluster may have been promoted without its repository.
-        let (reopened, began) = (reopened.await, Instant::now());
+        let reopened = reopened.await;
+        let began = Instant::now();
         let (warnings, pause) = match with_bar(runner.progress(), Unit::Bytes, follower.step()).await {
             Ok(Step::Promoted) => return Ok(()),
             Ok(Step::Replaced) => {
@@ -217,7 +219,9 @@ fn is_denial(error: &anyhow::Error) -> bool {
 
 fn print_applied(global: &Global, applied: &Applied, output: &mut Output) -> std::io::Result<()> {
     let Applied { backup, rows, compared, .. } = applied;
-    let (id, source, how) = (&backup.id, &backup.cluster, if *compared { "compared" } else { "changed" });
+    let id = &backup.id;
+    let source = &backup.cluster;
+    let how = if *compared { "compared" } else { "changed" };
     let text = format!("applied backup {id} of cluster {source}, as of {}: {rows} rows {how}", moment(backup.at));
     let at = backup.at.to_string();
     let object = json!({ "source": source, "backup": id, "backup_time": at, "rows": rows, "compared": compared });
@@ -241,7 +245,8 @@ async fn stop_writes(global: &Global, args: StopArgs, output: &mut Output) -> an
     })?;
     announce(&runner, &last, &TakeArgs { with_tokens: false, label: None }, None).await;
     close(repository).await;
-    let (id, at) = (&last.backup.job.id, last.backup.job.at);
+    let id = &last.backup.job.id;
+    let at = last.backup.job.at;
     let text = format!("writes are stopped, and backup {id} has them all, as of {}", moment(at));
     Ok(global.print(output, &text, json!({ "writes_stopped": true, "backup": id, "backup_time": at.to_string() }))?)
 }
@@ -264,7 +269,8 @@ async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &
 
 async fn status(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {
     let status = global.connect_cluster().await?.keyspaces(false).await?;
-    let (found, is_stopped) = (status.standby, status.writes_stopped);
+    let found = status.standby;
+    let is_stopped = status.writes_stopped;
     let shown = found.clone().map(Standby::from);
     if global.json {
         output.json(&json!({ "standby": shown, "writes_stopped": is_stopped }))?;

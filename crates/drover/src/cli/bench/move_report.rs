@@ -107,7 +107,9 @@ impl MoveReport {
 
     fn table(&self, output: &mut Output) -> std::io::Result<()> {
         let mb = |bytes: u64| format!("{:.1}", bytes as f64 / MEGABYTE as f64);
-        let (size, took, rate) = (mb(self.loaded.bytes), self.loaded.took.as_secs_f64(), self.load_rate());
+        let size = mb(self.loaded.bytes);
+        let took = self.loaded.took.as_secs_f64();
+        let rate = self.load_rate();
         output.line(&format!("loaded {size} MB in {took:.1} s, {rate:.1} MB a second"))?;
         output.line("")?;
         let shown = |us: Option<u64>| or_mark("-", us.map(ms));
@@ -171,7 +173,8 @@ impl MoveReport {
     fn table_of_latencies(&self, output: &mut Output) -> std::io::Result<()> {
         let line = |kind: &str, when: &str, latencies: &Histogram<u64>, per_second: f64| {
             let at = |quantile| ms(latencies.value_at_quantile(quantile));
-            let (count, per_second) = (latencies.len().to_string(), format!("{per_second:.0}"));
+            let count = latencies.len().to_string();
+            let per_second = format!("{per_second:.0}");
             vec![kind.to_owned(), when.to_owned(), count, per_second, at(0.5), at(0.99), at(0.999), at(1.0)]
         };
         let rows = self.kinds().into_iter().flat_map(|(kind, latencies)| {
@@ -302,7 +305,8 @@ mod tests {
         let good = report();
         assert!(good.is_good() && good.problems().next().is_none());
         let mut failed = report();
-        (failed.seen.errors, failed.seen.first_error) = (2, Some("a write: too late".to_owned()));
+        failed.seen.errors = 2;
+        failed.seen.first_error = Some("a write: too late".to_owned());
         assert!(!failed.is_good());
         assert_eq!(failed.problems().collect::<Vec<_>>(), ["2 requests failed; the first: a write: too late"]);
         let mut lost = report();

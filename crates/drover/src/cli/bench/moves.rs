@@ -89,7 +89,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     // Print the report even if a move failed.
     let closed = |moved: &Moved| [&seen.writes, &seen.reads].map(|kind| kind.longest_within_us(&stage, &moved.closed));
     let cutovers = moves.0.iter().map(closed).collect();
-    let (baseline_s, rows) = (args.seconds, rows.count());
+    let baseline_s = args.seconds;
+    let rows = rows.count();
     let report = MoveReport { loaded, idle_until, baseline_s, moves: moves.0, cutovers, seen, flaws, rows };
     let Args { megabytes, value_bytes, clients, keys, .. } = args;
     let params = json!({
@@ -110,10 +111,12 @@ fn new_rows(args: &Args) -> anyhow::Result<(Arc<Rows>, Interval)> {
     let name: u32 = rand::random();
     let count = (args.megabytes * MEGABYTE / u64::from(args.value_bytes)).max(1);
     if args.clients.max(1).saturating_mul(args.keys.into()) > count {
-        let (clients, keys) = (args.clients, args.keys);
+        let clients = args.clients;
+        let keys = args.keys;
         return Err(UsageError(format!("{count} rows are too few for {clients} writers of {keys} keys each")).into());
     }
-    let (start, end) = (format!("bench-move/{name:08x}/"), format!("bench-move/{name:08x}0"));
+    let start = format!("bench-move/{name:08x}/");
+    let end = format!("bench-move/{name:08x}0");
     let interval = Interval::new(start.clone(), Bound::Key(end.into()))?;
     Ok((Rows::new(count, args.value_bytes as usize, move |n| Bytes::from(format!("{start}{n:012}"))), interval))
 }
@@ -166,7 +169,8 @@ async fn move_all(
     let bar = progress::bar(args.moves.into(), "{msg:16} {bar:30} {pos}/{len} eta {eta}");
     let max_bytes_per_second = args.max_rate.map(|rate| rate.as_u64());
     let terms = MoveOptions { max_pause: args.max_pause, max_bytes_per_second };
-    let (mut moves, actor) = (Vec::new(), global.actor());
+    let mut moves = Vec::new();
+    let actor = global.actor();
     for n in 0..args.moves as usize {
         let target = place.groups[(n + 1) % 2];
         stage.advance();

@@ -25,7 +25,8 @@ impl Measurement {
         }
         let rows = self.report.kinds().map(|(kind, latencies)| {
             let at = |quantile| ms(latencies.value_at_quantile(quantile));
-            let (count, per_second) = (latencies.len().to_string(), self.report.per_second(latencies.len()));
+            let count = latencies.len().to_string();
+            let per_second = self.report.per_second(latencies.len());
             vec![kind.name().to_owned(), count, format!("{per_second:.0}"), at(0.5), at(0.99), at(0.999), at(1.0)]
         });
         output.table(&["request", "count", "per second", "p50 ms", "p99 ms", "p99.9 ms", "max ms"], rows.collect())?;

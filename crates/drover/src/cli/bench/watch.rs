@@ -32,7 +32,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     let idle = Usage::read(&args.metrics).await?;
     let mut watchers = Watchers::open(target, args.watchers).await?;
     let before = Usage::read(&args.metrics).await?;
-    let (start, puts) = (Instant::now(), args.rate * args.seconds);
+    let start = Instant::now();
+    let puts = args.rate * args.seconds;
     let latencies_us = watchers.measure(args.rate, puts, global.timeout + Duration::from_secs(1)).await?;
     let per_second = f64::from(puts) / start.elapsed().as_secs_f64().max(f64::from(args.seconds));
     let after = Usage::read(&args.metrics).await?;

@@ -71,9 +71,11 @@ pub fn find(paths: &[PathBuf]) -> Result<Vec<DataFile>> {
 }
 
 fn listed(directory: &Path) -> Result<Vec<DataFile>> {
-    let (summary, manifest) = (directory.join(SUMMARY), directory.join(FILES));
+    let summary = directory.join(SUMMARY);
+    let manifest = directory.join(FILES);
     let total = read_summary(&summary).with_context(|| format!("{summary:?}"))?.item_count;
-    let (mut files, mut items) = (Vec::new(), 0u64);
+    let mut files = Vec::new();
+    let mut items = 0u64;
     let mut source = File::open(&manifest).with_context(|| format!("cannot open {manifest:?}"))?;
     for_each_line(&manifest, &mut decompressed(&manifest, &mut source)?, &mut |_, line| {
         let entry: Entry = serde_json::from_value(parse_json(line)?)?;
@@ -93,7 +95,8 @@ fn read_summary(path: &Path) -> Result<Summary> {
     let mut text = Vec::new();
     File::open(path)?.take(MAX_SUMMARY_BYTES).read_to_end(&mut text)?;
     let summary: Summary = serde_json::from_slice(text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text))?;
-    let (format, kind) = (&summary.output_format, summary.export_type.as_deref().unwrap_or("FULL_EXPORT"));
+    let format = &summary.output_format;
+    let kind = summary.export_type.as_deref().unwrap_or("FULL_EXPORT");
     ensure!(format == "DYNAMODB_JSON", "the format is {format:?}; export the table as DYNAMODB_JSON");
     ensure!(kind == "FULL_EXPORT", "the type is {kind:?}; only a full export can be imported");
     Ok(summary)

@@ -98,8 +98,10 @@ pub async fn run(global: &Global, Command::Import(args): Command, output: &mut O
 }
 
 fn check(files: &[DataFile], schema: &Schema) -> Result<Counts> {
-    let (mut counts, bar) = (Counts::default(), progress("checking", files.iter().map(|file| file.bytes).sum()));
-    let (mut unfinished, mut has_end) = (None, false);
+    let mut counts = Counts::default();
+    let bar = progress("checking", files.iter().map(|file| file.bytes).sum());
+    let mut unfinished = None;
+    let mut has_end = false;
     for file in files {
         let ends_scan = reader::read(file, &bar, &mut |_, item, _| {
             counts.items += 1;

@@ -35,7 +35,8 @@ pub fn read(
     bar: &ProgressBar,
     each: &mut dyn FnMut(u64, Item, &str) -> Result<()>,
 ) -> Result<Option<bool>> {
-    let (path, mut items) = (&file.path, 0);
+    let path = &file.path;
+    let mut items = 0;
     let opened = File::open(path).with_context(|| format!("cannot open {path:?}"))?;
     let mut source = Checksummed { source: bar.wrap_read(opened), md5: Md5::new() };
     let mut each_text = |number: u64, text: &str| {
@@ -43,7 +44,8 @@ pub fn read(
         each(number, parse_item(text)?, text)
     };
     let has_end = {
-        let (mut rest, mut start) = (decompressed(path, &mut source)?, Vec::new());
+        let mut rest = decompressed(path, &mut source)?;
+        let mut start = Vec::new();
         (&mut rest).take(START_BYTES).read_to_end(&mut start).with_context(|| format!("{path:?}: {DAMAGED}"))?;
         let start = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start);
         let text = &mut BufReader::new(Read::chain(start, rest));
@@ -55,7 +57,8 @@ pub fn read(
         }
     };
     if let Some(expected) = &file.expected {
-        let (count, checksum) = (expected.item_count, &expected.md5_checksum);
+        let count = expected.item_count;
+        let checksum = &expected.md5_checksum;
         let md5 = BASE64_STANDARD.encode(source.md5.finalize());
         ensure!(items == count, "{path:?} has {items} items, but the manifest says {count}; download it again");
         ensure!(

@@ -32,7 +32,8 @@ pub fn recognizes(start: &[u8]) -> bool {
 pub fn read(path: &Path, text: &mut dyn BufRead, each: Each<'_>) -> Result<bool> {
     let position = &Position { line: Cell::new(1), item_bytes: Cell::new(0) };
     let mut input = serde_json::Deserializer::from_reader(Source { text, position, in_indentation: true });
-    let (mut pages, mut has_end) = (Pages { path, position, each, error: None }, false);
+    let mut pages = Pages { path, position, each, error: None };
+    let mut has_end = false;
     let error = loop {
         match pages.deserialize(&mut input) {
             Ok(is_last) => has_end |= is_last,
@@ -74,7 +75,8 @@ impl Read for Source<'_> {
             if self.in_indentation && byte == b' ' {
                 continue;
             }
-            (*slot, self.in_indentation) = (byte, byte == b'\n');
+            *slot = byte;
+            self.in_indentation = byte == b'\n';
             line.set(line.get() + u64::from(byte == b'\n'));
             if item_bytes.replace(item_bytes.get() + 1) > MAX_LINE_BYTES {
                 return Err(io::Error::other(format!("an item is longer than {} MiB", MAX_LINE_BYTES >> 20)));
@@ -123,7 +125,8 @@ impl<'de> Visitor<'de> for &mut Pages<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<bool, A::Error> {
-        let (mut has_items, mut is_last) = (false, true);
+        let mut has_items = false;
+        let mut is_last = true;
         while let Some(name) = members.next_key::<String>()? {
             if name == "Items" {
                 members.next_value_seed(&mut *self)?;

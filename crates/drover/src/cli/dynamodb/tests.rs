@@ -137,7 +137,8 @@ fn only_ttls_and_earlier_items_explain_another_count() {
 
 #[test]
 fn a_scan_is_read_in_any_layout_if_it_has_its_last_page() {
-    let (whole, first) = (scan(2, None), scan(1, Some("next")));
+    let whole = scan(2, None);
+    let first = scan(1, Some("next"));
     let compact: serde_json::Value = whole.parse().unwrap();
     let windows = format!("\u{feff}{}\r\n", whole.replace('\n', "\r\n"));
     for text in [compact.to_string(), compact["Items"].to_string(), windows, format!("{first}\n{}", scan(1, None))] {

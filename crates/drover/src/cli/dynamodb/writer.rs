@@ -39,7 +39,8 @@ pub async fn write(table: &Table, files: Vec<DataFile>, schema: Schema, bar: &Pr
 }
 
 fn distribute(files: &[DataFile], schema: &Schema, writers: &[Sender<Vec<Put>>]) -> Result<u64> {
-    let (mut batches, mut items) = (<[Vec<Put>; WRITERS]>::default(), 0);
+    let mut batches = <[Vec<Put>; WRITERS]>::default();
+    let mut items = 0;
     for file in files {
         read(file, &ProgressBar::hidden(), &mut |line, item, json| {
             let put = Put { key: schema.key(&item)?, json: json.to_owned(), place: place(&file.path, line) };

@@ -38,7 +38,9 @@ pub fn channel(args: &MemberArgs) -> Result<Channel> {
     // etcd takes the user from a certificate only if the requests have this scheme.
     let endpoint = endpoint.origin(format!("https://{address}").parse()?);
     Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-        let (connector, name, address) = (connector.clone(), name.clone(), address.to_string());
+        let connector = connector.clone();
+        let name = name.clone();
+        let address = address.to_string();
         async move {
             let tcp = TcpStream::connect(address).await?;
             tcp.set_nodelay(true)?;

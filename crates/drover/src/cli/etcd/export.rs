@@ -98,7 +98,8 @@ impl Export {
             // etcd checks the size and the permissions of a branch that does not run.
             let put = pb::PutRequest { lease: 0, ..self.read(key, snapshot.revision).await? };
             let failure = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }];
-            let (key, bytes) = (show_key(key), entry.bytes);
+            let key = show_key(key);
+            let bytes = entry.bytes;
             let why = format!("etcd refuses the key {key} of {bytes} bytes; check --max-request-bytes and the user");
             if let Err(error) = self.target.call(pb::TxnRequest { failure, ..Default::default() }).await {
                 let error = anyhow::Error::from(error);

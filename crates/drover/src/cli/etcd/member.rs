@@ -69,7 +69,9 @@ impl Member {
         advice: &str,
     ) -> Result<Self> {
         let anonymous = client.with_max_response_bytes(MAX_RESPONSE_BYTES);
-        let (authenticated, newest, page_keys) = (RefCell::default(), Cell::new(0), Cell::new(16));
+        let authenticated = RefCell::default();
+        let newest = Cell::new(0);
+        let page_keys = Cell::new(16);
         let member = Self { name, timeout, anonymous, login, authenticated, cluster_id: 0, newest, page_keys };
         let advise = |error: Error| error.reworded(|message| format!("{message}; nothing was changed; {advice}"));
         let response = member.send(count_all()).await.map_err(|status| advise(member.error(status)))?;

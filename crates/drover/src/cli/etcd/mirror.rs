@@ -82,7 +82,8 @@ impl<'a> Mirror<'a> {
     /// Verifies the keys and copies the leases, provided that no client writes to etcd meanwhile, for at least `quiet`.
     pub async fn cut_over(&mut self, quiet: Duration) -> Result<Totals> {
         show_phase(self.bar, "verifying {bar:30} {pos}/{len} keys eta {eta}");
-        let (last, start) = (self.source.revision().await?, Instant::now());
+        let last = self.source.revision().await?;
+        let start = Instant::now();
         self.advance(last, Mode::Copy).await?;
         self.pass(Mode::Verify).await?;
         show_phase(self.bar, "checking that etcd has no writers, {pos} s left");
@@ -144,7 +145,8 @@ impl<'a> Mirror<'a> {
             return Ok(Some(put.key.clone()));
         }
         let leases = stream::iter(changes).map(|kv| self.target.lease_of(row::stored_key(&kv.key)));
-        let (leases, mut ended): (Vec<_>, _) = (leases.buffered(PARALLEL).try_collect().await?, BTreeSet::new());
+        let leases: Vec<_> = leases.buffered(PARALLEL).try_collect().await?;
+        let mut ended: _ = BTreeSet::new();
         for (kv, lease) in changes.iter().zip(leases) {
             match lease {
                 Some(id) if !ended.insert(id) || self.source.granted_ttl(id).await?.is_none() => {

@@ -51,7 +51,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> Resu
         return Err(UsageError(message.to_owned()).into());
     }
     let source = Member::connect(&args.source, global.timeout).await?;
-    let (client, name) = (global.connect_cluster().await?, global.keyspace.as_deref().unwrap_or("etcd"));
+    let client = global.connect_cluster().await?;
+    let name = global.keyspace.as_deref().unwrap_or("etcd");
     if source.is_in(client.cluster_id().await?) {
         let message = "the URL is this cluster's own etcd port; nothing was changed; pass the URL of the etcd to copy";
         return Err(UsageError(message.to_owned()).into());
@@ -141,8 +142,8 @@ async fn import(
 }
 
 fn announce(global: &Global, args: &ImportArgs, revision: i64, output: &mut Output) -> std::io::Result<()> {
-    let (text, json) =
-        (format!("following etcd from revision {revision}"), json!({ "state": "following", "revision": revision }));
+    let text = format!("following etcd from revision {revision}");
+    let json = json!({ "state": "following", "revision": revision });
     importing::announce(global, &text, &json, args.cut_over_when.as_deref(), output)
 }
 

@@ -32,14 +32,19 @@ impl Snapshot {
     /// Leases have no history, so they are read just after the revision. The keys of one that has ended are left out.
     pub async fn read(member: &Member, bar: &ProgressBar) -> Result<Self> {
         let (count, revision) = member.count().await?;
-        let (leases, mut keys, mut next) = (member.leases(bar).await?, BTreeMap::new(), Some(NUL));
+        let leases = member.leases(bar).await?;
+        let mut keys = BTreeMap::new();
+        let mut next = Some(NUL);
         show_phase(bar, "{msg} {bar:30} {pos}/{len} keys eta {eta}");
         bar.set_length(count);
         while let Some(start) = next {
             let (page, _) = member.page(&start, revision).await?;
             for kv in page.kvs.iter().filter(|kv| kv.lease == 0 || leases.contains_key(&kv.lease)) {
-                let (create_revision, mod_revision, lease) = (kv.create_revision, kv.mod_revision, kv.lease);
-                let (digest, bytes) = (xxh3_128(&kv.value), kv.key.len() + kv.value.len());
+                let create_revision = kv.create_revision;
+                let mod_revision = kv.mod_revision;
+                let lease = kv.lease;
+                let digest = xxh3_128(&kv.value);
+                let bytes = kv.key.len() + kv.value.len();
                 // A slice of the page would keep its values in memory.
                 let key = Bytes::copy_from_slice(&kv.key);
                 keys.insert(key, Entry { create_revision, mod_revision, lease, digest, bytes });

@@ -53,8 +53,8 @@ impl Target {
         }
         let options = ServedOptions::new(PROTOCOL).step(step.get());
         retry(async || cluster.create_served_keyspace(name, options.clone(), &actor).await).await?;
-        let (client, claim) =
-            (cluster.keyspace(name).await?, Bytes::from(format!("{source}{:x}", rand::random::<u64>())));
+        let client = cluster.keyspace(name).await?;
+        let claim = Bytes::from(format!("{source}{:x}", rand::random::<u64>()));
         retry(async || client.put(IMPORT_KEY, claim.clone()).await).await?;
         // The clock of ended leases may remain. Without it, each imported lease starts its full TTL.
         retry(async || client.delete(row::CLOCK_KEY).await).await?;
@@ -121,7 +121,8 @@ impl Target {
 
     /// Halves a batch that exceeds a limit, until it fits or the row at fault is alone.
     async fn write_batch(&self, batch: Vec<(Bytes, Option<Bytes>)>) -> Result<(), Error> {
-        let (mut rest, mut limit) = (&batch[..], batch.len());
+        let mut rest = &batch[..];
+        let mut limit = batch.len();
         while !rest.is_empty() {
             let (now, later) = rest.split_at(limit.min(rest.len()));
             match retry(async || self.commit(now).await).await {

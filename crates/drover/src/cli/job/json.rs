@@ -24,7 +24,8 @@ pub fn status(keys: &RouteKeys, status: &SplitJobStatus) -> Value {
 
 fn job(keys: &RouteKeys, job: &SplitJob) -> Value {
     let pause = |pause: &SplitJobPause| {
-        let (SplitJobPause { fence, write_us, read_us, by_catalog }, lifted) = (*pause, is_lifted(job, pause));
+        let SplitJobPause { fence, write_us, read_us, by_catalog } = *pause;
+        let lifted = is_lifted(job, pause);
         json!({ "fence": fence, "write_us": write_us, "read_us": read_us, "by_catalog": by_catalog, "lifted": lifted })
     };
     let failure = job.failure.as_ref().map(|failure| {

@@ -61,11 +61,14 @@ impl Printer {
         }
         let Some(job) = &status.job else { return Ok(()) };
         output.line(&headline(job))?;
-        let (start, end) = (self.keys.format(&job.start), self.keys.format_end(job.end.as_deref()));
+        let start = self.keys.format(&job.start);
+        let end = self.keys.format_end(job.end.as_deref());
         output.line(&format!("range [{start}, {end}) of route {}", job.from_route))?;
-        let (pause, limit) = (job.max_pause_ms, rate(job.max_bytes_per_second));
+        let pause = job.max_pause_ms;
+        let limit = rate(job.max_bytes_per_second);
         output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
-        let (began, changed) = (format_time(job.created_unix_ms), format_time(job.changed_unix_ms));
+        let began = format_time(job.created_unix_ms);
+        let changed = format_time(job.changed_unix_ms);
         let took = Duration::from_millis(job.changed_unix_ms.saturating_sub(job.created_unix_ms));
         let actor = drover_types::escape_controls(&job.actor, &[]);
         output.line(&match has_ended(job.phase()) {
@@ -74,10 +77,13 @@ impl Printer {
             }
             false => format!("began {began} by {actor}, last changed {changed}"),
         })?;
-        let (epoch, starts, fences) = (job.epoch, job.starts, job.fences);
+        let epoch = job.epoch;
+        let starts = job.starts;
+        let fences = job.fences;
         output.line(&format!("epoch {epoch}, starts {starts}, fences {fences}"))?;
         if let Some(failure) = &job.failure {
-            let (at, phase) = (format_time(failure.at_unix_ms), phase_name(failure.retry_phase()));
+            let at = format_time(failure.at_unix_ms);
+            let phase = phase_name(failure.retry_phase());
             output.line(&format!("failed {at}: {}; a retry resumes at {phase}", failure.why))?;
         }
         if let Some(excess) = excess_line(job) {
@@ -88,7 +94,8 @@ impl Printer {
         }
         match (&status.progress, &job.copied) {
             (Some(progress), _) => {
-                let (copied, total) = (ByteSize(progress.bytes_copied), ByteSize(progress.bytes_total));
+                let copied = ByteSize(progress.bytes_copied);
+                let total = ByteSize(progress.bytes_total);
                 output.line(&format!("copied {copied} of {total}"))?;
                 output.line(&details(progress).join(", "))
             }
@@ -104,7 +111,8 @@ impl Printer {
         if self.json {
             return output.json(&json::plan(&self.keys, plan));
         }
-        let (start, end) = (self.keys.format(&plan.start), self.keys.format_end(plan.end.as_deref()));
+        let start = self.keys.format(&plan.start);
+        let end = self.keys.format_end(plan.end.as_deref());
         let source = if plan.source_group == 0 { "?".to_owned() } else { plan.source_group.to_string() };
         output.line(&format!("would move [{start}, {end}) from group {source} to group {}", plan.target_group))?;
         if let Some(bytes) = plan.row_bytes.or(plan.approximate_bytes) {
@@ -121,7 +129,9 @@ impl Printer {
             output.line(&format!("about {}, {keys}{time}", ByteSize(bytes)))?;
         }
         for space in &plan.rooms {
-            let (node, free, reserve) = (space.node_id, ByteSize(space.free_bytes), ByteSize(space.reserve_bytes));
+            let node = space.node_id;
+            let free = ByteSize(space.free_bytes);
+            let reserve = ByteSize(space.reserve_bytes);
             match space.error.as_str() {
                 "" if space.pending_bytes > 0 => {
                     let pending = ByteSize(space.pending_bytes);

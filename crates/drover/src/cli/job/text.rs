@@ -22,7 +22,8 @@ pub fn headline(job: &SplitJob) -> String {
         Some(failure) if job.phase() == JobPhase::Failed => format!(": {}", failure.why),
         Some(_) | None => String::new(),
     };
-    let (source, target) = (job.source_group, job.target_group);
+    let source = job.source_group;
+    let target = job.target_group;
     let phase = phase_name(job.phase());
     format!("job {} from group {source} to group {target}: {phase}{paused}{failure}", job.job_id)
 }
@@ -79,13 +80,16 @@ pub fn line(status: &SplitJobStatus) -> String {
 pub fn pause_line(job: &SplitJob, pause: &SplitJobPause) -> String {
     let ms = |us: u64| format!("{}.{} ms", us / 1_000, us % 1_000 / 100);
     let lifted = if is_lifted(job, pause) { ", then it was lifted" } else { "" };
-    let (about, writes, reads) = (if pause.by_catalog { "about " } else { "" }, ms(pause.write_us), ms(pause.read_us));
+    let about = if pause.by_catalog { "about " } else { "" };
+    let writes = ms(pause.write_us);
+    let reads = ms(pause.read_us);
     format!("fence {} held writes for {about}{writes}, reads for {about}{reads}{lifted}", pause.fence)
 }
 
 /// Reports the longest write pause if it exceeded the budget, which limits only the projection.
 pub fn excess_line(job: &SplitJob) -> Option<String> {
-    let (id, allowed) = (job.job_id, u64::from(job.max_pause_ms));
+    let id = job.job_id;
+    let allowed = u64::from(job.max_pause_ms);
     let ms = job.pauses.iter().map(|pause| pause.write_us / 1_000).max().filter(|ms| *ms > allowed)?;
     Some(format!("job {id} held writes for {ms} ms, above its maximum pause of {allowed} ms"))
 }

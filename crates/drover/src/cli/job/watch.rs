@@ -125,7 +125,8 @@ fn is_due(printed: Option<&(SplitJobStatus, Instant)>, status: &SplitJobStatus, 
 }
 
 fn draw(bar: &ProgressBar, status: &SplitJobStatus) {
-    let (progress, nothing) = (status.progress.as_ref(), SplitJobProgress::default());
+    let progress = status.progress.as_ref();
+    let nothing = SplitJobProgress::default();
     let known = progress.unwrap_or(&nothing);
     bar.set_length(known.bytes_total.max(known.bytes_copied));
     bar.set_position(known.bytes_copied);
@@ -177,7 +178,8 @@ mod tests {
             job: Some(job(phase)),
             progress: Some(SplitJobProgress { bytes_copied, ..SplitJobProgress::default() }),
         };
-        let (at, soon) = (Instant::now(), Duration::from_millis(1));
+        let at = Instant::now();
+        let soon = Duration::from_millis(1);
         let printed = (status(JobPhase::Backfill, 5), at);
         assert!(is_due(None, &printed.0, at));
         let table = [

@@ -128,7 +128,8 @@ pub enum Legacy {
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
-    let (connect, actor) = (global.connect_cluster(), &global.actor());
+    let connect = global.connect_cluster();
+    let actor = &global.actor();
     let check = Settle::Check("keyspace status".to_owned());
     let mut show = |keyspace: Keyspace| report::one(global, output, &keyspace);
     match command {
@@ -147,8 +148,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             }
         }
         Command::Adopt { name, max_pause, max_rate, wait } => {
-            let (client, mut options) = (connect.await?, AdoptOptions::default());
-            (options.max_pause, options.max_bytes_per_second) = (max_pause, max_rate.map(|rate| rate.as_u64()));
+            let client = connect.await?;
+            let mut options = AdoptOptions::default();
+            options.max_pause = max_pause;
+            options.max_bytes_per_second = max_rate.map(|rate| rate.as_u64());
             let started = change(Settle::Again, client.adopt_keyspace(&name, options, actor)).await?;
             report::one(global, output, &started)?;
             if wait {

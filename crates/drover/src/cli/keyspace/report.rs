@@ -47,7 +47,8 @@ pub fn status(global: &Global, output: &mut Output, status: &KeyspacesStatus) ->
         let bootstrap = Bootstrap::from(bootstrap);
         return output.json(&json!({ "adopt": status.adopt, "keyspaces": keyspaces, "bootstrap": bootstrap }));
     }
-    let (phase, tries) = (variant(bootstrap.state().as_str_name()), bootstrap.tries.unwrap_or_default());
+    let phase = variant(bootstrap.state().as_str_name());
+    let tries = bootstrap.tries.unwrap_or_default();
     policy(global, output, status.adopt)?;
     output.line(&format!("bootstrap copy of grants: {phase}{}", attempts(&tries)))?;
     status.keyspaces.iter().try_for_each(|keyspace| one(global, output, keyspace))
@@ -78,7 +79,8 @@ fn summary(notation: Notation, keyspace: &Keyspace) -> String {
     match keyspace.state() {
         KeyspaceState::Switching => parts.push(format!("pausing for up to {} ms", keyspace.max_pause_ms)),
         KeyspaceState::Copying => {
-            let (cursor, rate) = (&keyspace.cursor, keyspace.max_bytes_per_second);
+            let cursor = &keyspace.cursor;
+            let rate = keyspace.max_bytes_per_second;
             parts.extend((!cursor.is_empty()).then(|| format!("at the key {}", notation.format(cursor))));
             parts.extend((rate > 0).then(|| format!("limited to {}/s", ByteSize(rate))));
         }

@@ -104,11 +104,17 @@ impl Args {
         let mut layout = format.layout();
         layout.key = self.key_column.clone().or(self.key_field.clone().map(Column::Named));
         layout.value = self.value_column.clone().or(self.value_field.clone().map(Column::Named));
-        (layout.header, layout.skip_lines) = (self.header, self.skip_lines);
+        layout.header = self.header;
+        layout.skip_lines = self.skip_lines;
         layout.comments = (self.comments || self.no_comments).then_some(self.comments);
-        (layout.delimiter, layout.encoding) = (self.delimiter, self.encoding);
-        (layout.raw, layout.hex, layout.spreadsheet, layout.etcd) = (self.raw, hex, self.spreadsheet, self.etcd);
-        (layout.entries, layout.drop_expiry) = (self.entries, self.drop_expiry);
+        layout.delimiter = self.delimiter;
+        layout.encoding = self.encoding;
+        layout.raw = self.raw;
+        layout.hex = hex;
+        layout.spreadsheet = self.spreadsheet;
+        layout.etcd = self.etcd;
+        layout.entries = self.entries;
+        layout.drop_expiry = self.drop_expiry;
         if let Some(size) = self.max_row_bytes {
             layout.max_row_bytes = usize::try_from(size.0).unwrap_or(usize::MAX);
         }

@@ -73,8 +73,11 @@ async fn check_not_attached(client: &Client) -> Result<(), Error> {
 }
 
 fn dry_run(global: &Global, source: &Source, output: &mut Output) -> anyhow::Result<Exit> {
-    let (limits, mut lines, mut oversized) = (Limits::default(), Vec::new(), None);
-    let (now_ms, mut expired) = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis(), 0_u64);
+    let limits = Limits::default();
+    let mut lines = Vec::new();
+    let mut oversized = None;
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis();
+    let mut expired = 0_u64;
     let counts = source.read(&source.bar(), |Row { line, key, value, expire_at, .. }| {
         if key.len() > limits.key_bytes || value.len() > limits.value_bytes {
             oversized.get_or_insert(line);

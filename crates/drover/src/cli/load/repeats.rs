@@ -51,7 +51,8 @@ impl Repeats {
     }
 
     pub fn warning(&self) -> Option<String> {
-        let ((line, key), keys) = (self.first.as_ref()?, self.keys);
+        let (line, key) = self.first.as_ref()?;
+        let keys = self.keys;
         let about = if self.halvings > 0 { "about " } else { "" };
         Some(format!(
             "line {line}: the key {key} is repeated; {about}{keys} key(s) repeat, and the last row of each wins"

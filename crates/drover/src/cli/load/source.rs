@@ -79,7 +79,8 @@ impl Source {
 
     /// Passes each valid row that is not a lock to `each`. Blocks.
     pub fn read(&self, bar: &ProgressBar, mut each: impl FnMut(Row) -> ControlFlow<()>) -> anyhow::Result<Counts> {
-        let (mut counts, mut repeats) = (Counts::default(), Repeats::new(EXACT_KEYS));
+        let mut counts = Counts::default();
+        let mut repeats = Repeats::new(EXACT_KEYS);
         let report = |text: &str| bar.suspend(|| notice(text));
         for item in Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)? {
             match item? {

@@ -28,13 +28,16 @@ pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyho
     let client = global.connect().await?;
     let mut last = HashMap::new();
     let Counts { malformed, .. } = source.read(&source.bar(), |row| {
-        let (value_bytes, digest) = (row.value.len(), xxh3_128(&row.value));
+        let value_bytes = row.value.len();
+        let digest = xxh3_128(&row.value);
         last.insert(row.key, Expected { line: row.line, value_bytes, digest, expire_at: row.expire_at });
         ControlFlow::Continue(())
     })?;
     let mut rows: Vec<(&Bytes, &Expected)> = last.iter().collect();
     rows.sort_unstable_by_key(|&(key, expected)| (expected.line, key));
-    let (keys, mut missing, mut different) = (rows.len() as u64, 0, 0);
+    let keys = rows.len() as u64;
+    let mut missing = 0;
+    let mut different = 0;
     let bar = ProgressBar::new(keys);
     for batch in chunks(rows, |(key, expected)| key.len() + expected.value_bytes) {
         let keys: Vec<Bytes> = batch.iter().map(|&(key, _)| key.clone()).collect();
@@ -67,7 +70,8 @@ pub async fn run(global: &Global, source: &Source, output: &mut Output) -> anyho
 /// Reads several keys, halving the batch whenever it is too large. Stored values may be larger than those in the file,
 /// and the cluster's response limit may be below the batch size. Each result has the time of its read.
 async fn values_of(client: &Client, keys: &[Bytes]) -> Result<Vec<(Option<Versioned>, Timestamp)>, Error> {
-    let (mut values, mut batch_size) = (Vec::with_capacity(keys.len()), keys.len());
+    let mut values = Vec::with_capacity(keys.len());
+    let mut batch_size = keys.len();
     while values.len() < keys.len() {
         let rest = &keys[values.len()..];
         let batch = &rest[..rest.len().min(batch_size)];

@@ -39,9 +39,11 @@ const TXN_MAX_AGE: Duration = Duration::from_secs(300);
 pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Result<Counts> {
     let (in_flight, mut signals) = InFlight::listen()?;
     let (sender, queue) = mpsc::channel(QUEUE_ROWS);
-    let (space, bar) = (Arc::new(Semaphore::new(QUEUE_BYTES)), source.bar());
+    let space = Arc::new(Semaphore::new(QUEUE_BYTES));
+    let bar = source.bar();
     let reader = tokio::task::spawn_blocking({
-        let (space, bar) = (Arc::clone(&space), bar.clone());
+        let space = Arc::clone(&space);
+        let bar = bar.clone();
         move || {
             source.read(&bar, |row| enqueue(row, &space, &sender).map_or(ControlFlow::Break(()), ControlFlow::Continue))
         }
@@ -181,7 +183,9 @@ struct Writer<'a> {
 impl Writer<'_> {
     async fn rounds(&self, mut queue: mpsc::Receiver<Row>, space: &Semaphore) {
         let limit = if self.parallel == 1 { 1 } else { QUEUE_ROWS };
-        let (mut rows, mut routes, mut routes_due) = (Vec::new(), Vec::new(), Instant::now());
+        let mut rows = Vec::new();
+        let mut routes = Vec::new();
+        let mut routes_due = Instant::now();
         while queue.recv_many(&mut rows, limit).await > 0 {
             space.add_permits(rows.iter().map(queued_bytes).sum());
             self.progress.borrow_mut().round_line = Some(rows[0].line);

@@ -67,7 +67,9 @@ impl Job {
 
     /// Waits for the command to end, and forwards signals to its group.
     pub async fn wait(&mut self, signals: &mut Signals) -> anyhow::Result<Ended> {
-        let (mut children, mut needs_terminal, mut interrupted) = (signal(SignalKind::child())?, false, false);
+        let mut children = signal(SignalKind::child())?;
+        let mut needs_terminal = false;
+        let mut interrupted = false;
         loop {
             while let Some((pid, status)) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED)? {
                 let has_terminal = self.tty.as_ref().is_some_and(Tty::is_lent);

@@ -82,7 +82,8 @@ fn parse_wait(text: &str) -> Result<Duration, String> {
 }
 
 pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyhow::Result<Exit> {
-    let (notation, quoting) = (global.notation(), Quoting::of(global));
+    let notation = global.notation();
+    let quoting = Quoting::of(global);
     let key = |name| notation.parse_key(&quoting.text(name));
     match command {
         Command::Lock { name, hold } => campaign(global, key(name)?, Bytes::new(), &hold, output).await,
@@ -101,7 +102,8 @@ async fn campaign(
     args: &HoldArgs,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let (client, shown) = (global.connect().await?, global.notation().format(&name));
+    let client = global.connect().await?;
+    let shown = global.notation().format(&name);
     let options = LockOptions::default().ttl(args.ttl).wait(args.wait.unwrap_or(Duration::MAX)).value(value);
     let mut acquiring = pin!(client.lock_with(name, options));
     let acquired = tokio::select! {
@@ -160,7 +162,8 @@ async fn hold(
 }
 
 async fn observe(global: &Global, name: Bytes, output: &mut Output) -> anyhow::Result<Exit> {
-    let (mut observer, mut waiter) = (global.connect().await?.observe(name).await?, Waiter::default());
+    let mut observer = global.connect().await?.observe(name).await?;
+    let mut waiter = Waiter::default();
     let notation = global.notation();
     loop {
         match (waiter.next(&mut observer, Observer::next, Observer::interruption).await?, global.json) {

@@ -100,7 +100,8 @@ mod tests {
         let mut writer = Writer::new(format, notation, &mut output);
         writer.spreadsheet = spreadsheet;
         for (key, value) in rows {
-            let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            let key = Bytes::copy_from_slice(key);
+            let value = Bytes::copy_from_slice(value);
             let version = Versioned { value, commit_ts: Timestamp::from_raw(65_537), expire_at: None };
             writer.row(&Entry { key, version }).unwrap();
         }
@@ -110,7 +111,8 @@ mod tests {
 
     fn read_back(format: Format, hex: bool, spreadsheet: bool, text: Vec<u8>) -> Vec<(Vec<u8>, Vec<u8>)> {
         let mut layout = format.layout();
-        (layout.hex, layout.spreadsheet) = (hex, spreadsheet);
+        layout.hex = hex;
+        layout.spreadsheet = spreadsheet;
         let rows = Reader::new(Cursor::new(text), &layout).unwrap().filter_map(|item| match item.unwrap() {
             Item::Row(row) => Some((row.key.to_vec(), row.value.to_vec())),
             Item::Warning(_) => None,

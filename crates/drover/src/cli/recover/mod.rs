@@ -109,7 +109,8 @@ pub async fn run(global: &Global, command: Command, out: &mut Output) -> anyhow:
             check_output(&output, Plan::decode)?;
             let inspections = files.iter().map(|file| read(file, Inspection::decode)).collect::<Result<Vec<_>, _>>()?;
             let mut options = PlanOptions::new(ceiling_ahead);
-            (options.time_above, options.accept_empty) = (time_above.unwrap_or_default(), accept_empty);
+            options.time_above = time_above.unwrap_or_default();
+            options.accept_empty = accept_empty;
             options.keep_users = keep_users;
             let plan = match drover_recovery::plan(&inspections, options) {
                 Err(error @ RecoveryError::Unclaimed { .. }) => bail!(UsageError(error.to_string())),

@@ -80,7 +80,8 @@ fn transactions(notation: Notation, plan: &Plan, out: &mut Output) -> io::Result
 
 pub fn applied(global: &Global, plan: &Plan, recovered: &Recovered, out: &mut Output) -> io::Result<()> {
     let Recovered { node, old_files, changed, .. } = recovered;
-    let (cluster, old_files) = (plan.new_cluster.to_string(), old_files.display().to_string());
+    let cluster = plan.new_cluster.to_string();
+    let old_files = old_files.display().to_string();
     if global.json {
         return out.json(&json!({ "cluster_id": cluster, "node": node, "old_files": old_files, "changed": changed }));
     }
@@ -102,7 +103,8 @@ pub fn applied(global: &Global, plan: &Plan, recovered: &Recovered, out: &mut Ou
 }
 
 pub fn exported(global: &Global, plan: &Plan, copy: &Path, out: &mut Output) -> io::Result<()> {
-    let (cluster, copy) = (plan.new_cluster.to_string(), copy.display().to_string());
+    let cluster = plan.new_cluster.to_string();
+    let copy = copy.display().to_string();
     let groups = Vec::from_iter(plan.groups.iter().filter(|one| one.position.is_some()).map(|one| one.id));
     if global.json {
         return out.json(&json!({ "cluster_id": cluster, "data": copy, "groups": groups }));

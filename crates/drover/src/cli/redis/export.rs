@@ -73,10 +73,12 @@ async fn first_write(writes: &mut Writes, timeout: Duration) -> Result<Finding> 
 
 /// Checks both ends without changing them.
 async fn prepare(global: &Global, source: Endpoint, target: Endpoint) -> anyhow::Result<(Copier, Writes)> {
-    let (cluster, mut target) = (global.connect_cluster().await?, Server::connect(target, global.timeout).await?);
+    let cluster = global.connect_cluster().await?;
+    let mut target = Server::connect(target, global.timeout).await?;
     let advice = "check that --from is a node's --redis-listen address, and that the user may read all keyspaces";
     let mut source = Server::connect(source, global.timeout).await.context(advice)?;
-    let (mut from, to) = (source.info("server").await?, target.info("default").await?);
+    let mut from = source.info("server").await?;
+    let to = target.info("default").await?;
     let is_other_cluster = from.remove("drover_cluster") != Some(cluster.cluster_id().await?.to_string());
     let skew_ms = source.now_ms().await?.saturating_sub(target.now_ms().await?).saturating_abs();
     let has = |name: &str, value: &str| to.get(name).is_some_and(|found| found.starts_with(value));

@@ -93,7 +93,8 @@ impl Tracker {
         if swaps != self.swaps {
             self.changes.gap = Some("the source swapped databases");
         }
-        (self.writes, self.swaps) = (writes, swaps);
+        self.writes = writes;
+        self.swaps = swaps;
         Ok(())
     }
 

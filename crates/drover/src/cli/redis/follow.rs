@@ -63,7 +63,9 @@ impl<'a> Follower<'a> {
             }
             let (keys, different) = self.cut_over().await?;
             if different.is_empty() || file.is_some() {
-                (report.keys, report.omitted, report.different) = (Some(keys), self.omitted, different);
+                report.keys = Some(keys);
+                report.omitted = self.omitted;
+                report.different = different;
                 return Ok(());
             }
             different.iter().for_each(|finding| self.import.warn(&format!("cannot cut over: {finding}")));

@@ -94,7 +94,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 /// Settings are not copied, and without this one subscribers would silently get nothing.
 async fn warn_of_notifications(source: &mut Server, target: &mut Server) {
     let name = "notify-keyspace-events";
-    let (wanted, found) = (source.setting(name).await, target.setting(name).await);
+    let wanted = source.setting(name).await;
+    let found = target.setting(name).await;
     if let Some(events) = wanted.filter(|events| !events.is_empty() && Some(events) != found.as_ref()) {
         super::notice(&format!("warning: settings are not copied; run `CONFIG SET {name} {events}` on the target"));
     }
@@ -119,7 +120,8 @@ async fn check_servers(
     source: &mut Server,
     target: &mut Server,
 ) -> Result<(Info, i64)> {
-    let (from, to) = (source.info("default").await?, target.info("server").await?);
+    let from = source.info("default").await?;
+    let to = target.info("server").await?;
     let is_other_cluster = global.expect_cluster.is_some_and(|id| to.get("drover_cluster") != Some(&id.to_string()));
     let is_shard = from.get("cluster_enabled").is_some_and(|enabled| enabled != "0");
     let skew_ms = source.now_ms().await?.saturating_sub(target.now_ms().await?).saturating_abs();

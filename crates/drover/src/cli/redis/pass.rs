@@ -95,9 +95,11 @@ impl Copier {
 
     /// Like [`Copier::run`], for some keys, which need not exist.
     pub async fn run_on(&mut self, pass: Pass, places: &Places) -> Result<Outcome> {
-        let (mut outcome, places) = (Outcome::default(), Vec::from_iter(places));
+        let mut outcome = Outcome::default();
+        let places = Vec::from_iter(places);
         for page in places.chunk_by(|a, b| a.0 == b.0).flat_map(|database| database.chunks(PAGE_KEYS)) {
-            let (db, names) = (page[0].0, || page.iter().map(|place| place.1.clone()).collect());
+            let db = page[0].0;
+            let names = || page.iter().map(|place| place.1.clone()).collect();
             self.source.select(db);
             self.target.select(db);
             outcome.add(db, retry(is_temporary, async || self.page(pass, db, names()).await).await?);
@@ -172,9 +174,11 @@ impl Copier {
     }
 
     async fn copy(&mut self, pass: Pass, db: u32, keys: &[Key]) -> Result<Findings> {
-        let (to_patch, mut refused) = (self.keys_to_patch(pass, keys).await?, foreign(keys));
+        let to_patch = self.keys_to_patch(pass, keys).await?;
+        let mut refused = foreign(keys);
         // A page may be repeated, and SCAN may return a key again.
-        let (delete, mut deletions) = (|key: &Key| key.command("DEL", Vec::new()), Vec::new());
+        let delete = |key: &Key| key.command("DEL", Vec::new());
+        let mut deletions = Vec::new();
         for key in keys {
             let place = (db, key.name.clone());
             if pass == Pass::Copy || !to_patch.contains(&key.name) || self.patched.get(&place) != Some(&key.kind) {
@@ -274,7 +278,8 @@ impl Copier {
     async fn pieces(&mut self, readers: &mut Vec<Reader<'_>>, found: &Findings) -> Result<Option<Vec<(Bytes, Piece)>>> {
         readers.retain(|reader| !reader.is_done && !found.contains_key(&reader.key.name));
         let requests: Vec<_> = readers.iter().map(Reader::request).collect();
-        let (replies, mut pieces) = (self.source.read(&requests).await?, Vec::new());
+        let replies = self.source.read(&requests).await?;
+        let mut pieces = Vec::new();
         for (reader, reply) in readers.iter_mut().zip(replies) {
             match reply {
                 Some(reply) => {

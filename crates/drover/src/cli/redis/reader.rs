@@ -59,7 +59,8 @@ impl Piece {
 
     /// The write of only those fields or members that differ in `found`.
     pub fn correction(&self, found: &Reply) -> Result<Option<Words>> {
-        let ((head, args), expected) = (self.writes[0].split_at(2), items(&self.expected)?);
+        let (head, args) = self.writes[0].split_at(2);
+        let expected = items(&self.expected)?;
         let mut write = head.to_vec();
         for ((element, expected), found) in args.chunks(args.len() / expected.len()).zip(expected).zip(items(found)?) {
             if found != expected && (head[0] != "ZADD" || number::<f64>(found) != number(expected)) {
@@ -124,7 +125,8 @@ impl<'a> Reader<'a> {
     pub fn request(&self) -> Words {
         let Some(at) = self.position else { return self.summary() };
         let count = self.count.to_string();
-        let (range, page) = (|| words([at, at + self.count as u128 - 1]), || words([&at.to_string(), "COUNT", &count]));
+        let range = || words([at, at + self.count as u128 - 1]);
+        let page = || words([&at.to_string(), "COUNT", &count]);
         let (verb, args) = match self.kind {
             Kind::String => ("GETRANGE", range()),
             Kind::List => ("LRANGE", range()),
@@ -216,7 +218,8 @@ impl<'a> Reader<'a> {
     }
 
     fn substring(&self, at: usize, part: &Reply) -> Result<Piece> {
-        let (bytes, key) = (bulk(part)?, self.key);
+        let bytes = bulk(part)?;
+        let key = self.key;
         let end = at + bytes.len();
         let writes = if end < self.paged_from || bytes.is_empty() {
             vec![key.command("APPEND", vec![bytes])]

@@ -76,7 +76,8 @@ pub fn stream_id(id: &Reply) -> Result<u128> {
 }
 
 pub fn parse_id(id: &[u8]) -> Result<u128> {
-    let (id, part) = (String::from_utf8_lossy(id), |digits: &str| digits.parse::<u64>().ok().map(u128::from));
+    let id = String::from_utf8_lossy(id);
+    let part = |digits: &str| digits.parse::<u64>().ok().map(u128::from);
     id.split_once('-').and_then(|(ms, sequence)| Some(part(ms)? << 64 | part(sequence)?)).ok_or_else(unexpected)
 }
 

@@ -90,13 +90,16 @@ impl Server {
 
     /// Like [`Server::pipeline`], in as many round trips as the size takes.
     pub async fn send(&mut self, commands: &[Words]) -> Result<Vec<Reply>> {
-        let (mut replies, mut words, mut bytes) = (Vec::new(), 0, 0);
+        let mut replies = Vec::new();
+        let mut words = 0;
+        let mut bytes = 0;
         for (index, command) in commands.iter().enumerate() {
             words += command.len();
             bytes += size(command);
             if words >= ROUND_WORDS || bytes >= ROUND_BYTES || index + 1 == commands.len() {
                 replies.extend(self.pipeline(&commands[replies.len()..=index]).await?);
-                (words, bytes) = (0, 0);
+                words = 0;
+                bytes = 0;
             }
         }
         Ok(replies)
@@ -175,7 +178,8 @@ impl Server {
         let commands = names.iter().flat_map(|name| verbs.iter().map(move |verb| command(verb, name)));
         let replies = self.call_all(&commands.collect::<Vec<_>>()).await?;
         let key = |(name, replies): (Bytes, &[Reply])| {
-            let (ms, since) = (integer(&replies[1])?, replies.get(2).map_or(Ok(0), time_ms)?);
+            let ms = integer(&replies[1])?;
+            let since = replies.get(2).map_or(Ok(0), time_ms)?;
             // The key may have expired between the two commands.
             let kind = if ms == -2 { "none".to_owned() } else { reply::text(&replies[0])? };
             Ok(Key { name, kind, expire_at: (ms >= 0).then_some(since.saturating_add(ms)) })
@@ -184,7 +188,8 @@ impl Server {
     }
 
     pub async fn open(&self) -> Result<Client> {
-        let (mut client, login) = (self.timed(self.endpoint.open()).await?, &self.endpoint.login);
+        let mut client = self.timed(self.endpoint.open()).await?;
+        let login = &self.endpoint.login;
         if !login.is_empty()
             && let Some(error) =
                 reply::error(&self.timed(client.call([&b"AUTH".into()].into_iter().chain(login))).await?)

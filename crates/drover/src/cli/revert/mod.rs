@@ -169,7 +169,8 @@ pub fn command(global: &Global, interval: &Interval, rest: &str) -> String {
     };
     let yes = if can_ask() { "" } else { " --yes" };
     let keyspace = global.keyspace.as_ref().map_or_else(String::new, |name| format!(" --keyspace {name}"));
-    let (endpoints, flags) = (global.endpoints.join(","), global.flags());
+    let endpoints = global.endpoints.join(",");
+    let flags = global.flags();
     format!("drover revert{range} {rest}{yes}{keyspace} --endpoints {endpoints}{flags}")
 }
 
@@ -243,7 +244,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> Result<Exi
     let existing = if args.missing_only { Existing::Keep } else { Existing::Overwrite };
     let revert =
         Revert::new(&client, interval.clone(), (to, until), existing).await.map_err(|error| explain(to, error))?;
-    let (revert, earlier) = (revert.undo(args.undo.is_some()), args.resume.or(args.undo));
+    let revert = revert.undo(args.undo.is_some());
+    let earlier = args.resume.or(args.undo);
     let job = Job { global, args, client, interval, to, until, began: earlier.unwrap_or(now), revert };
 
     let keeper = job.take_hold().await?;

@@ -63,7 +63,8 @@ fn describe(RevertedObject { name, item, note, .. }: &RevertedObject, notation: 
 /// Prints one line of `--list`.
 pub fn print(global: &Global, keyspace: &str, object: &RevertedObject, output: &mut Output) -> std::io::Result<()> {
     let outcome = OUTCOMES.iter().find(|(outcome, ..)| *outcome == object.outcome()).map_or("unknown", |found| found.1);
-    let (RevertedObject { name, note, .. }, item) = (object, String::from_utf8_lossy(&object.item));
+    let RevertedObject { name, note, .. } = object;
+    let item = String::from_utf8_lossy(&object.item);
     if !global.json {
         return output.line(&format!("{outcome}\t{keyspace}\t{}\t{item}\t{note}", global.notation().format(name)));
     }

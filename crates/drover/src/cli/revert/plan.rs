@@ -33,7 +33,8 @@ impl Plan {
         let mut plans = vec![Plan { all_databases: false, ..self.clone() }];
         for number in (1..self.protocol.databases).filter(|_| self.all_databases) {
             let numbered = |name: &String| format!("{name}-{number}");
-            let (keyspace, from_keyspace) = (numbered(&self.keyspace), self.from_keyspace.as_ref().map(numbered));
+            let keyspace = numbered(&self.keyspace);
+            let from_keyspace = self.from_keyspace.as_ref().map(numbered);
             let source = from_keyspace.as_ref().unwrap_or(&keyspace);
             match (exists(source).await?, exists(&keyspace).await?) {
                 (true, true) => plans.push(Plan { keyspace, from_keyspace, ..plans[0].clone() }),
@@ -78,7 +79,8 @@ impl Plan {
         };
         // The id of a message is no key.
         let item = Some(item.clone()).filter(|item| item.starts_with(b"{"));
-        let (names, rename) = (Interval::point(name.clone()), Some(parts.concat().into()));
+        let names = Interval::point(name.clone());
+        let rename = Some(parts.concat().into());
         Plan { names, item, rename, missing_only: false, ..self.clone() }
     }
 

@@ -46,7 +46,8 @@ pub async fn run(
     names: Interval,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
-    let (keyspace, now) = (client.keyspace_name().to_owned(), client.now().await?);
+    let keyspace = client.keyspace_name().to_owned();
+    let now = client.now().await?;
     let [to, until] = [args.to, args.until].map(|moment| moment.map_or(now, |moment| moment.resolve(now)));
     let began = args.resume.unwrap_or(now);
     let usage = |why: String| Err(UsageError(format!("{why}; nothing was changed")).into());
@@ -91,7 +92,8 @@ pub async fn run(
 impl Job<'_> {
     /// Holds the earliest of the revert's times that can still be held. An etcd keyspace may keep older history itself.
     async fn take_hold(&mut self) -> anyhow::Result<Option<HoldKeeper>> {
-        let (name, Plan { to, until, .. }) = (hold_name(self.began), &self.plan);
+        let name = hold_name(self.began);
+        let Plan { to, until, .. } = &self.plan;
         let lease = if self.args.resume.is_none() { PREVIEW_LEASE } else { self.args.hold };
         // A new hold could start later than the first run's, and would replace it.
         if self.args.resume.is_some() {
@@ -162,7 +164,8 @@ impl Job<'_> {
 
     async fn pass(&self, dry_run: bool, lists: bool, output: &mut Output) -> anyhow::Result<Pass> {
         let spinner = if lists { ProgressBar::hidden() } else { ProgressBar::new_spinner() };
-        let (mut pass, mut seen) = (Pass::default(), 0);
+        let mut pass = Pass::default();
+        let mut seen = 0;
         for (number, plan) in self.databases.iter().enumerate() {
             // The first write to a numbered database creates its keyspace.
             let new_is_empty = number > 0 && plan.from_keyspace.is_none();
@@ -194,7 +197,8 @@ impl Job<'_> {
     }
 
     async fn step(&self, request: &RevertObjectsRequest) -> Result<RevertObjectsResponse, Error> {
-        let (client, mut failed) = (self.client.with_deadline(self.global.timeout.max(STEP_TIMEOUT)), None);
+        let client = self.client.with_deadline(self.global.timeout.max(STEP_TIMEOUT));
+        let mut failed = None;
         let pause = |error: &Error| {
             (is_temporary(error) && failed.get_or_insert_with(Instant::now).elapsed() <= RETRY_FOR)
                 .then_some(RETRY_DELAY)
@@ -224,7 +228,8 @@ impl Job<'_> {
     }
 
     fn kept_notice(&self, pass: &Pass) -> Option<String> {
-        let (kept, Args { until, missing_only, rename, .. }) = (pass.outcomes.count(&[Kept]), &self.args);
+        let kept = pass.outcomes.count(&[Kept]);
+        let Args { until, missing_only, rename, .. } = &self.args;
         (kept > 0 && until.is_none() && !missing_only && rename.is_none()).then(|| {
             format!(
                 "{kept} kept, because without --until a revert only puts missing objects back; pass the time at which \

@@ -21,7 +21,8 @@ pub fn resolve(
         true => key.clone(),
         false => names.protocol.first_row(key),
     };
-    let (from, to) = (from.map(bound), to.map(bound));
+    let from = from.map(bound);
+    let to = to.map(bound);
     // A key cannot be compared with a hidden end, so the cluster must complete the range.
     let has_hidden_end = |one: &Route| one.route_id == route.0 && one.end.as_deref().is_some_and(is_hidden);
     if let (Some(from), None) = (&from, &to)
@@ -46,7 +47,8 @@ fn within(
     if let Some(route) = route.filter(|route| !has_hidden_bound(route)) {
         let before_start = |key: &[u8]| *key < *route.start;
         let after_end = |key: &[u8]| route.end.as_ref().is_some_and(|end| *key > **end);
-        let (starts, ends) = (from.as_deref().unwrap_or(&route.start), to.as_deref().unwrap_or(&route.start));
+        let starts = from.as_deref().unwrap_or(&route.start);
+        let ends = to.as_deref().unwrap_or(&route.start);
         let at_end = route.end.as_deref() == Some(starts);
         if before_start(starts) || after_end(starts) || at_end {
             return Err(outside(routes, route, starts, format));
@@ -75,7 +77,9 @@ fn outside(routes: &[Route], route: &Route, key: &[u8], format: impl Fn(&[u8]) -
         let end = route.end.as_ref().map_or("the end".to_owned(), |end| format!("before \"{}\"", format(end)));
         format!("\"{}\" to {end}", format(&route.start))
     };
-    let (id, holds, key_text) = (route.route_id, bounds(route), format(key));
+    let id = route.route_id;
+    let holds = bounds(route);
+    let key_text = format(key);
     let holder = routes.iter().rev().find(|holder| *holder.start <= *key).filter(|holder| holder.route_id != id);
     let holder = holder.map_or(String::new(), |holder| {
         format!(

@@ -21,9 +21,11 @@ pub struct Args {
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<()> {
     let client = global.connect().await?;
-    let (mut routes, is_shown) = (client.hot_routes().await?, serves_keyspace(&client).await?);
+    let mut routes = client.hot_routes().await?;
+    let is_shown = serves_keyspace(&client).await?;
     routes.retain(|hot| is_shown(&hot.route));
-    let (shown, keys) = (&routes[..routes.len().min(args.limit.get())], &RouteKeys::new(global, &client));
+    let shown = &routes[..routes.len().min(args.limit.get())];
+    let keys = &RouteKeys::new(global, &client);
     let total = routes.len();
     let unknown = routes.iter().filter(|hot| load(hot).is_none()).count();
     if global.json {
@@ -49,7 +51,8 @@ fn load(hot: &HotRoute) -> Option<u64> {
 
 fn table(output: &mut Output, routes: &[HotRoute], keys: &RouteKeys) -> io::Result<()> {
     let rows = routes.iter().map(|hot| {
-        let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
+        let route = &hot.route;
+        let statistics = hot.statistics.clone().unwrap_or_default();
         let early = if hot.complete { "" } else { "~" };
         vec![
             route.route_id.to_string(),
@@ -93,7 +96,8 @@ fn json_route(hot: &HotRoute, keys: &RouteKeys) -> Value {
         with_key(figures, &key)
     };
     let hot_key = |hot: HotKey| with_key(json!({ "load": hot.load, "split": hot.split.map(split) }), &hot.key);
-    let (route, statistics) = (&hot.route, hot.statistics.clone().unwrap_or_default());
+    let route = &hot.route;
+    let statistics = hot.statistics.clone().unwrap_or_default();
     let object = json!({
         "route": route.route_id,
         "group": route.group_id,

@@ -31,7 +31,8 @@ pub struct Args {
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
     let mut options = MergeOptions::default();
-    (options.max_pause, options.max_bytes_per_second) = (args.pace.max_pause, args.pace.max_bytes_per_second());
+    options.max_pause = args.pace.max_pause;
+    options.max_bytes_per_second = args.pace.max_bytes_per_second();
     match client.plan_merge(args.left, args.right, options).await {
         Ok(plan) if args.dry_run => Ok(print_plan(global, &args, &plan, output).map(|()| Exit::Done)?),
         Ok(plan) => {
@@ -47,7 +48,8 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
             ended
         }
         Err(error) if args.dry_run && is_refusal(&error) => {
-            let (reason, message) = (error.reason.to_string(), error.message);
+            let reason = error.reason.to_string();
+            let message = error.message;
             let text = format!("would be refused: {reason}: {message}");
             global.print(output, &text, json!({ "refusal": MoveRefusal { reason, message } }))?;
             Ok(Exit::No)
@@ -69,7 +71,8 @@ async fn merge(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let actor = global.actor();
-    let (mut waiting, mut has_begun) = (String::new(), false);
+    let mut waiting = String::new();
+    let mut has_begun = false;
     loop {
         // Each step follows from the routes and jobs, so it is safe to repeat until an outage ends.
         let repeats = std::mem::replace(&mut has_begun, true);

@@ -126,7 +126,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         }
         Command::Move { route, from, to_key, to_group: group, expect_version, options } => {
             let key = |text: Option<String>| text.map(|text| notation.parse(&text)).transpose();
-            let (from, to) = (key(from)?, key(to_key)?);
+            let from = key(from)?;
+            let to = key(to_key)?;
             let what =
                 |routes: &[Route], names| bounds::resolve(routes, route, from.as_ref(), to.as_ref(), names, notation);
             return moves::run(global, MoveParams { route, expect_version, group, options }, what, output).await;
@@ -194,7 +195,8 @@ fn is_version_conflict(error: &Error) -> bool {
 }
 
 async fn watch(global: &Global, from: Option<CatalogVersion>, output: &mut Output) -> anyhow::Result<()> {
-    let (client, mut known) = (global.connect().await?, from);
+    let client = global.connect().await?;
+    let mut known = from;
     let mut events = client.watch_routes(known).await?;
     loop {
         // The stream closes when its node stops. Resume on another node from the last known version.

@@ -43,7 +43,8 @@ pub async fn run(
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
     let client = global.connect().await?;
-    let (printer, names) = (job::Printer::new(global, &client), KeyNames::fetch(&client).await?);
+    let printer = job::Printer::new(global, &client);
+    let names = KeyNames::fetch(&client).await?;
     let mut retries = 1..SPLIT_ATTEMPTS;
     loop {
         let routes = client.routes().await?;

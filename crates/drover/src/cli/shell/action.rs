@@ -222,7 +222,8 @@ fn cas(args: CasArgs, notation: Notation) -> Result<Action, UsageError> {
     };
     let texts = args.first.iter().chain(&args.second).map(|text| notation.parse(text));
     let file = args.file.map(|file| read(&ValueArgs { value: None, file: Some(file), needs_input: false }, notation));
-    let (mut values, ttl_ms) = (texts.chain(file), ttl_ms(args.ttl));
+    let mut values = texts.chain(file);
+    let ttl_ms = ttl_ms(args.ttl);
     let (expect, update) = match (flag, args.delete, values.next(), values.next()) {
         (None, false, Some(expected), Some(new)) => {
             (Expectation::Value(expected?), Update::Put { value: new?, ttl_ms })

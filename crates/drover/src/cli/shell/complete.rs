@@ -43,7 +43,8 @@ impl Completion {
         while let [name, further @ ..] = rest
             && let Some(sub) = command.find_subcommand(name)
         {
-            (command, rest) = (sub, further);
+            command = sub;
+            rest = further;
         }
         if command.has_subcommands() {
             return if rest.is_empty() { names(command) } else { Vec::new() };
@@ -110,7 +111,9 @@ mod tests {
         }
         known.txn(TxnId([0x1a; 16]), "alice".into());
         let id = "1a".repeat(16);
-        let (outside, writing, reading) = (State::Outside, State::Writing, State::Reading);
+        let outside = State::Outside;
+        let writing = State::Writing;
+        let reading = State::Reading;
         let table: Vec<(State, &str, usize, Vec<&str>)> = vec![
             (outside, "be", 0, vec!["begin", "bench"]),
             (writing, "be", 0, vec![]),

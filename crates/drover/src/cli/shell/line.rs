@@ -50,7 +50,10 @@ pub fn split(line: &str) -> Result<(Flags, Vec<String>), UsageError> {
     if let Some(warning) = words::warning(line) {
         notice(&format!("warning: {warning}"));
     }
-    let (common, mut words, mut flags, mut rest) = (Flags::command(), words.into_iter(), Vec::new(), Vec::new());
+    let common = Flags::command();
+    let mut words = words.into_iter();
+    let mut flags = Vec::new();
+    let mut rest = Vec::new();
     while let Some(word) = words.next() {
         let name = word.strip_prefix("--").and_then(|flag| flag.split('=').next());
         if let Some(name @ ("endpoints" | "expect-cluster")) = name {

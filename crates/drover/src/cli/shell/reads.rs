@@ -41,7 +41,8 @@ impl Session {
         options: ScanOptions,
         output: &mut Output,
     ) -> anyhow::Result<Exit> {
-        let (notation, mut rows) = (self.global.notation(), Vec::new());
+        let notation = self.global.notation();
+        let mut rows = Vec::new();
         let mut print = |key: &Bytes, value: &[u8], object: Value, output: &mut Output| {
             self.known.key(key);
             if self.global.json {

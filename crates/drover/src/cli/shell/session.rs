@@ -146,7 +146,8 @@ impl Session {
     /// Commits and closes the transaction whatever the outcome, because a refused commit cannot be sent again.
     async fn commit(&mut self, output: &mut Output) -> anyhow::Result<Exit> {
         let Some(open) = self.open.take() else { return Ok(Exit::Done) };
-        let (id, primary) = (open.txn.id(), open.txn.primary());
+        let id = open.txn.id();
+        let primary = open.txn.primary();
         if let Some(primary) = &primary {
             self.known.txn(id, primary.clone());
         }

@@ -40,7 +40,9 @@ impl OpenTransaction {
 
     /// Prints the transaction's writes and reads so far.
     pub fn show(&self, as_json: bool, notation: Notation, output: &mut Output) -> std::io::Result<()> {
-        let (id, contents, age) = (self.txn.id(), self.txn.contents(), self.since.elapsed());
+        let id = self.txn.id();
+        let contents = self.txn.contents();
+        let age = self.since.elapsed();
         let increments = self.txn.increments();
         let ttl_ms = |key: &Bytes| crate::cli::kv::ttl_ms(self.txn.buffered_ttl(key));
         if as_json {
@@ -95,7 +97,8 @@ fn contents_lines(
             Update::Delete => format!("  delete {key}"),
         });
     }
-    let (keys, ranges) = (contents.read_keys.len(), contents.read_intervals.len());
+    let keys = contents.read_keys.len();
+    let ranges = contents.read_intervals.len();
     lines.push(format!("{} and {} read", count(keys, "key", "keys"), count(ranges, "range", "ranges")));
     lines.extend(contents.read_keys.iter().map(|key| format!("  get {}", word(notation, key))));
     lines.extend(contents.read_intervals.iter().map(|range| format!("  {}", scan_of(notation, range))));

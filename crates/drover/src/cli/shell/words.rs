@@ -97,7 +97,9 @@ fn json_at(text: &str) -> Option<&str> {
 }
 
 fn lex(line: &str, escapes: bool) -> Lexed {
-    let (mut words, mut quote, mut has_broken_json) = (Vec::new(), None, false);
+    let mut words = Vec::new();
+    let mut quote = None;
+    let mut has_broken_json = false;
     let mut word: Option<Word> = None;
     let mut chars = line.char_indices().peekable();
     while let Some((start, c)) = chars.next() {

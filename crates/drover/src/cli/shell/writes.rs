@@ -88,7 +88,8 @@ impl Session {
 
     /// Sends one write with a fresh idempotency key, so that an unknown outcome can be settled.
     async fn write(&mut self, kind: WriteKind, output: &mut Output) -> anyhow::Result<Exit> {
-        let (key, idempotency) = (kind.record_key().clone(), self.client.new_idempotency());
+        let key = kind.record_key().clone();
+        let idempotency = self.client.new_idempotency();
         let options = WriteOptions { idempotency: Some(idempotency.clone()), ..WriteOptions::default() };
         let written = self.interrupts.write(self.client.write(kind, options)).await;
         let response = written.map_err(|error| Settle::Write { key: key.clone(), idempotency }.add_to(error))?;

@@ -82,7 +82,8 @@ async fn watch(
 ) -> anyhow::Result<()> {
     let addresses = nodes.iter().map(|node| (node.spec.id, node.spec.admin.clone())).collect();
     let mut readiness = std::pin::pin!(ready::wait_all(addresses, options.ready_timeout));
-    let (mut all_ready, mut restart_at) = (false, None::<Instant>);
+    let mut all_ready = false;
+    let mut restart_at = None::<Instant>;
     loop {
         let event = tokio::select! {
             biased;

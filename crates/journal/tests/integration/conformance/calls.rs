@@ -56,7 +56,8 @@ pub async fn a_flush_preempts_the_first_tick_and_its_deadline_aborts_its_request
 
 pub async fn close_drains_writes_aborts_flushes_and_is_idempotent(site: Site) {
     let (journal, tap) = site.open().await;
-    let (put, list) = (tap.hold(Put, "/seg/", HoldRequest), tap.hold(Verb::List, "", HoldRequest));
+    let put = tap.hold(Put, "/seg/", HoldRequest);
+    let list = tap.hold(Verb::List, "", HoldRequest);
     let close = async {
         join!(put.reached(), list.reached());
         let mut queued = Box::pin(tokio::task::unconstrained(add(&journal, 10)));

@@ -8,11 +8,13 @@ fn assert_damaged<T: std::fmt::Debug>(result: Result<T, Error>, suffix: impl AsR
 }
 
 pub async fn a_damaged_segment_fails_ticks_until_it_is_restored(site: Site) {
-    let ((writer, _), (reader, _)) = (site.open().await, site.open().await);
+    let (writer, _) = site.open().await;
+    let (reader, _) = site.open().await;
     for delta in [1, 10, 100] {
         add(&writer, delta).await;
     }
-    let (paths, synced_at) = (site.segments().await, reader.snapshot().synced_at());
+    let paths = site.segments().await;
+    let synced_at = reader.snapshot().synced_at();
     let intact = site.get(&paths[1]).await;
     for bad in [&intact.replace(":10}", ":11}"), &intact[..50], "", &site.get(&paths[0]).await] {
         site.put(&paths[1], bad).await;
@@ -30,7 +32,8 @@ pub async fn a_damaged_segment_fails_ticks_until_it_is_restored(site: Site) {
 }
 
 pub async fn a_damaged_older_or_vanished_rollup_is_never_replaced(site: Site) {
-    let ((journal, _), path) = (site.open().await, site.path("/rollup"));
+    let (journal, _) = site.open().await;
+    let path = site.path("/rollup");
     let older = site.get(&path).await;
     add(&journal, 10).await;
     journal.compact().await.unwrap();

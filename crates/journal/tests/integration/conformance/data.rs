@@ -19,8 +19,10 @@ struct Reordered {
 
 pub async fn large_integers_and_struct_keys_survive_segment_and_rollup(site: Site) {
     let key = |zone| Key { zone, inner: vec![Key { zone, inner: vec![] }] };
-    let (scalar, set) = (Scalar::<Key>::new("scalar"), Set::<Key>::new("set"));
-    let (ints, map) = (IntMap::<Key>::new("ints"), Map::<Key, Option<u64>>::new("map"));
+    let scalar = Scalar::<Key>::new("scalar");
+    let set = Set::<Key>::new("set");
+    let ints = IntMap::<Key>::new("ints");
+    let map = Map::<Key, Option<u64>>::new("map");
     let check = |now: Snapshot| {
         assert_eq!(COUNT.get(&now), BIG);
         assert_eq!(LOG.entries(&now).unwrap(), [BIG, i64::MIN]);

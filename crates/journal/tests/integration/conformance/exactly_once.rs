@@ -3,7 +3,8 @@
 use super::*;
 
 pub async fn a_put_delayed_past_a_fold_and_repeated_after_cleanup_counts_once(site: Site) {
-    let ((slow, tap), (other, _)) = (site.open().await, site.open().await);
+    let (slow, tap) = site.open().await;
+    let (other, _) = site.open().await;
     let put = tap.hold(Put, "/seg/", HoldRequest);
     let fold = async {
         add(&other, 10).await;
@@ -21,8 +22,10 @@ pub async fn a_put_delayed_past_a_fold_and_repeated_after_cleanup_counts_once(si
 }
 
 pub async fn a_write_between_list_pages_is_not_skipped(site: Site) {
-    let ((writer, writes), (compactor, reads)) = (site.open().await, site.open().await);
-    let (put, page) = (writes.hold(Put, "/seg/", HoldRequest), reads.hold(Verb::List, "", HoldSecondPage));
+    let (writer, writes) = site.open().await;
+    let (compactor, reads) = site.open().await;
+    let put = writes.hold(Put, "/seg/", HoldRequest);
+    let page = reads.hold(Verb::List, "", HoldSecondPage);
     // The pauses order the names, so that the first page ends between the writer's two segments.
     let write = async {
         add(&writer, 1).await;

@@ -88,7 +88,8 @@ suite! {
 }
 
 async fn an_unchanged_rollup_is_not_downloaded(site: Site) {
-    let ((writer, _), (reader, tap)) = (site.open().await, site.open().await);
+    let (writer, _) = site.open().await;
+    let (reader, tap) = site.open().await;
     assert_eq!((flushed(&reader).await, tap.downloads()), (0, 1));
     add(&writer, 1).await;
     assert_eq!(writer.compact().await.unwrap(), 1);

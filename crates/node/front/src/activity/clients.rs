@@ -57,7 +57,8 @@ pub(super) struct Accounts(Mutex<BTreeMap<(String, &'static str), Sampled>>);
 
 impl Accounts {
     fn open(&self, user: &str, port: &'static str) -> Arc<Account> {
-        let (mut all, mut key) = (self.0.lock(), (label(user.as_bytes()), port));
+        let mut all = self.0.lock();
+        let mut key = (label(user.as_bytes()), port);
         if all.len() >= MAX_ACCOUNTS && !all.contains_key(&key) {
             key.0 = OTHERS.into();
         }
@@ -79,7 +80,8 @@ impl Accounts {
     pub fn list(&self, node: NodeId, now: Instant) -> Vec<ClientLoad> {
         let all = self.0.lock();
         let loads = all.iter().map(|((user, port), Sampled { account, samples })| {
-            let ((since, before), totals) = (samples[0], account.totals());
+            let (since, before) = samples[0];
+            let totals = account.totals();
             let [ok, client_errors, server_errors, slow, duration_us] = std::array::from_fn(|i| totals[i] - before[i]);
             let requests = ok + client_errors + server_errors;
             ClientLoad {

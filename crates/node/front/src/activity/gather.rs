@@ -35,7 +35,9 @@ impl Activity {
     /// Answers the other nodes from now on. The future samples the accounts for ever.
     pub(crate) fn serve(self: Arc<Self>, front: &Front) -> impl Future<Output = ()> + use<> {
         let dispatcher = front.coordinator().dispatcher();
-        let (node, slow, clients) = (dispatcher.node(), Arc::clone(&self), Arc::clone(&self));
+        let node = dispatcher.node();
+        let slow = Arc::clone(&self);
+        let clients = Arc::clone(&self);
         dispatcher.peers().serve_port(SLOW_PORT, move |_, question| {
             let answer = decode(question).map(|request| slow.slow_commands(node, &request));
             Box::pin(ready(answer.map(|answer| Some(answer.encode_to_vec().into()))))
@@ -76,7 +78,8 @@ impl Session {
         Box::pin(async move {
             self.caller().authorize_operation(OBSERVE).await?;
             validate(&request)?;
-            let (ingress, question) = (self.memory().ingress(), request.encode_to_vec().into());
+            let ingress = self.memory().ingress();
+            let question = request.encode_to_vec().into();
             let (node, answers, unanswered) = ask_all(ingress.front()?, SLOW_PORT, question, timeout).await;
             let answers = answers.into_iter().chain([ingress.activity.slow_commands(node, &request)]);
             let mut commands = answers.flat_map(|answer| answer.commands).collect();
@@ -105,7 +108,8 @@ impl Session {
     /// # Errors
     /// If the credentials are no longer valid.
     pub fn local_slow_commands(&self, protocol: &str) -> Result<Vec<SlowCommand>, Error> {
-        let (is_monitor, user) = (self.caller().current_permissions()?.is_monitor(), self.caller().name());
+        let is_monitor = self.caller().current_permissions()?.is_monitor();
+        let user = self.caller().name();
         self.hide_keys(
             self.slow_log().select(|one| one.protocol == protocol && (is_monitor || user == Some(&one.user))),
         )
@@ -125,10 +129,12 @@ impl Session {
                 DEFAULT_KEYSPACE => KeyspaceId::DEFAULT,
                 name => routes.keyspaces().named(name).map_or(MISSING_KEYSPACE, |keyspace| KeyspaceId(keyspace.id)),
             };
-            let (protocol, key) = (Protocol::named(&command.protocol), &command.key);
+            let protocol = Protocol::named(&command.protocol);
+            let key = &command.key;
             let row = if protocol.encodes_names() { protocol.first_row(key) } else { protocol.stored_prefix(key) };
             if !permissions.keys.of(keyspace).read.contains(&row) {
-                (command.key, command.key_hidden) = (Bytes::new(), true);
+                command.key = Bytes::new();
+                command.key_hidden = true;
             }
         }
         Ok(commands)
@@ -180,12 +186,14 @@ async fn ask_all<A: Message + Default>(
 ) -> (NodeId, Vec<A>, Vec<UnansweredNode>) {
     let dispatcher = front.coordinator().dispatcher();
     let deadline = tokio::time::Instant::now() + PEER_TIMEOUT.min(front.allowed(0, timeout) / 2);
-    let (nodes, question) = (dispatcher.peers().nodes(), &question);
+    let nodes = dispatcher.peers().nodes();
+    let question = &question;
     let asking = nodes.iter().copied().map(|node| async move {
         let answer = dispatcher.peers().ask_port(node, port, question.clone(), deadline).await;
         decode(answer.map_err(|error| error.message)?.ok_or("it is starting")?).map_err(|error| error.message)
     });
-    let (mut answers, mut unanswered) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut unanswered = Vec::new();
     for (answer, node) in join_all(asking).await.into_iter().zip(&nodes) {
         match answer {
             Ok(answer) => answers.push(answer),

@@ -99,8 +99,8 @@ pub(super) fn entry(
         names.into_iter().zip(notes.nanos).map(|(name, ns)| SlowPhase { name: name.into(), duration_us: ns / 1000 });
     let mut phases: Vec<_> = phases.filter(|phase| phase.duration_us > 0).collect();
     phases.sort_by_key(|phase| Reverse(phase.duration_us));
-    let (address, name) =
-        (memory.client().and_then(|client| *client.address.get()?), name.map(|name| label(name.as_bytes())));
+    let address = memory.client().and_then(|client| *client.address.get()?);
+    let name = name.map(|name| label(name.as_bytes()));
     SlowCommand {
         at_unix_ms: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
         protocol: meter.series.protocol.into(),

@@ -20,7 +20,8 @@ async fn connect() -> (Arc<Ingress>, Connection) {
 
 #[tokio::test]
 async fn overlapping_phases_count_once_and_blocked_time_not_at_all_even_if_the_client_leaves() {
-    let ((ingress, connection), started) = (connect().await, Instant::now());
+    let (ingress, connection) = connect().await;
+    let started = Instant::now();
     let mut command = Command::start(connection.memory(), "redis", "blpop");
     let work = pin!(async {
         trace::key(&[b'k'; 4096]);
@@ -48,7 +49,8 @@ async fn the_log_and_the_accounts_are_bounded_and_idle_users_are_forgotten() {
         command.run(pin!(async { trace::identify_as(connection.memory(), Some(&user.to_string())) })).await;
         command.finish(RequestResult::Ok);
     }
-    let (activity, now) = (&ingress.activity, Instant::now());
+    let activity = &ingress.activity;
+    let now = Instant::now();
     assert!(activity.slow.select(|_| true).iter().map(|entry| &entry.user).eq(["2047", "2046"]));
     let loads = activity.accounts.list(NodeId(1), now);
     let sums = loads.iter().fold((0, 0), |sums, load| (sums.0 + load.connections, sums.1 + load.requests));

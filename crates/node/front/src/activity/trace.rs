@@ -96,7 +96,8 @@ impl Notes {
     }
 
     fn advance(&mut self) {
-        let (now, phase) = (Instant::now(), self.open.iter().rposition(|open| *open > 0));
+        let now = Instant::now();
+        let phase = self.open.iter().rposition(|open| *open > 0);
         let since = self.since.replace(now).unwrap_or(now);
         self.nanos[phase.unwrap_or(Phase::Other as usize)] += (now - since).as_nanos() as u64;
     }
@@ -145,11 +146,13 @@ impl<'a> Command<'a> {
     /// the number of their database and the name of their client.
     #[inline(never)]
     pub fn finish_pipeline(&mut self, results: &mut dyn Iterator<Item = RequestResult>, origin: Origin<'_>) {
-        let (latency, activity) = (self.notes.latency(), &self.memory.ingress().activity);
+        let latency = self.notes.latency();
+        let activity = &self.memory.ingress().activity;
         self.notes.since = None;
         let meter = activity.meters.get().and_then(|all| all.iter().find(|one| one.series.protocol == self.protocol));
         let (Some(meter), Some(client)) = (meter, self.memory.client()) else { return };
-        let (mut counts, mut worst) = ([0; 3], RequestResult::Ok);
+        let mut counts = [0; 3];
+        let mut worst = RequestResult::Ok;
         for mut result in results {
             if result == RequestResult::ClientError && self.notes.has_server_error {
                 result = RequestResult::ServerError;
@@ -260,7 +263,8 @@ pub(crate) fn identify_as(memory: &Memory, name: Option<&str>) {
 pub fn describe(name: &'static str, key: &[u8], is_script: bool) {
     note(|notes| {
         if !notes.is_native {
-            (notes.name, notes.is_script) = (name, is_script);
+            notes.name = name;
+            notes.is_script = is_script;
             notes.set_key(key);
         }
     });
@@ -281,7 +285,8 @@ pub fn key(key: &[u8]) {
 pub(crate) fn request(name: &'static str, keyspace: KeyspaceId, key: &[u8]) {
     note(|notes| {
         if notes.is_native && notes.keyspace.is_none() {
-            (notes.name, notes.keyspace) = (if notes.name.is_empty() { name } else { notes.name }, Some(keyspace));
+            notes.name = if notes.name.is_empty() { name } else { notes.name };
+            notes.keyspace = Some(keyspace);
             notes.set_key(key);
         }
     });

@@ -77,7 +77,8 @@ pub struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     pub(crate) async fn new(connection: &'a Connection, credentials: Credentials<'_>, id: &str) -> Result<Self, Error> {
-        let (authority, remote) = (connection.authority(), credentials.remote);
+        let authority = connection.authority();
+        let remote = credentials.remote;
         let found = match credentials.is_tls || !authority.enforces() {
             true => authority.find_access_key(id).await,
             false => Err(Error::unauthenticated("an access key needs TLS; nothing was changed; connect with TLS")),
@@ -137,13 +138,15 @@ impl Authority {
         };
         let key = self.cluster_key();
         let key = key.ok_or_else(|| Error::definite(Reason::FailedPrecondition, format!("this node {why}")))?;
-        let (id, hash) = (TokenId(rand::random()), row_hash(&key));
+        let id = TokenId(rand::random());
+        let hash = row_hash(&key);
         Ok((Bearer { id, user: user.to_owned(), hash }, key.secret(&public_id(id, &hash))))
     }
 
     /// Warns of unexpired access keys that this node cannot verify.
     pub fn access_key_warning(&self) -> Option<String> {
-        let (own, policy) = (self.cluster_key(), self.policy.borrow());
+        let own = self.cluster_key();
+        let policy = self.policy.borrow();
         let policy = policy.as_ref()?;
         let now = policy.cluster_time(Instant::now());
         let mut keys = policy

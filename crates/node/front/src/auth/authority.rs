@@ -67,7 +67,8 @@ impl Authority {
     pub(crate) fn start(self: &Arc<Self>, coordinator: Arc<Coordinator>, metrics: &Metrics, stop: CancellationToken) {
         self.denials.count_in(metrics.auth.denials.clone());
         self.wanted.get_or_init(Notify::new);
-        let (authority, started) = (Arc::clone(self), Instant::now());
+        let authority = Arc::clone(self);
+        let started = Instant::now();
         metrics.on_scrape(move |metrics| {
             authority.sample_expiry(metrics);
             let proven = authority.policy.borrow().as_ref().map(|policy| policy.proof.at);
@@ -137,7 +138,8 @@ impl Authority {
     /// Waits for a policy that includes every change made before this call. Returns false at `deadline`, or at once if
     /// the catalog has long been unreachable.
     pub(super) async fn refresh(&self, deadline: Instant) -> bool {
-        let (since, mut policy) = (Instant::now(), self.policy.subscribe());
+        let since = Instant::now();
+        let mut policy = self.policy.subscribe();
         let is_stale = policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(since));
         let Some(wanted) = self.wanted.get().filter(|_| !is_stale) else { return false };
         wanted.notify_one();
@@ -156,7 +158,8 @@ impl Authority {
         }
         let mut was_stale = false;
         loop {
-            let (at, known) = (Instant::now(), self.policy.borrow().as_ref().map(|policy| policy.access.revision));
+            let at = Instant::now();
+            let known = self.policy.borrow().as_ref().map(|policy| policy.access.revision);
             let polled = poll(known).await.map(|reading| self.install(reading, at));
             let is_stale = self.policy.borrow().as_ref().is_some_and(|policy| policy.is_stale(Instant::now()));
             match (&polled, was_stale, is_stale) {

@@ -46,7 +46,8 @@ impl Authority {
 
     /// Returns `None` unless this node would check the callers as the sender does.
     pub(crate) fn accept(self: &Arc<Self>, delegation: Delegation) -> Option<Vec<Caller>> {
-        let (is_checked, revision) = (delegation.revision.is_some(), self.revision());
+        let is_checked = delegation.revision.is_some();
+        let revision = self.revision();
         if let Some(wanted) = self.wanted.get().filter(|_| is_checked && revision.is_none()) {
             wanted.notify_one();
         }
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn callers_are_accepted_only_by_a_node_that_is_as_strict_as_their_own() {
-        let (open, strict) = (Authority::new(false), Authority::new(true));
+        let open = Authority::new(false);
+        let strict = Authority::new(true);
         let token = Principal::Token(Bearer { id: TokenId(7), user: "a".into(), hash: TokenHash([9; 32]) });
         let callers = [Principal::Root, token].map(|principal| Caller::new(principal, None, None));
         let sent = strict.delegate(callers.iter());

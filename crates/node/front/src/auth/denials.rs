@@ -50,7 +50,8 @@ impl Denials {
     /// audit log. Other denials, and those over the limit, go only to the node's audit file.
     pub(super) fn audit(&self, user: &str, footprint: Footprint<'_>, error: &Error, remote: Option<SocketAddr>) {
         let Some(ingress) = self.ingress.get().and_then(Weak::upgrade) else { return };
-        let (subject, address) = (cause(&error.message), remote.map(|remote| remote.ip()));
+        let subject = cause(&error.message);
+        let address = remote.map(|remote| remote.ip());
         let is_logged = matches!(footprint, Footprint::Operation(operation) if operation.controls_access())
             && self.audited.allows(subject.clone(), Instant::now().into_std());
         let event = LocalEvent { address, action: "denied", actor: user.to_owned(), subject, details: String::new() };
@@ -69,7 +70,8 @@ impl RateLimit {
     /// If a line may be written, returns how many were skipped since the last.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.window_end.is_none_or(|end| now >= end) {
-            (self.window_end, self.lines) = (Some(now + WINDOW), 0);
+            self.window_end = Some(now + WINDOW);
+            self.lines = 0;
         }
         if self.lines == LINES_PER_WINDOW {
             self.skipped += 1;
@@ -86,7 +88,8 @@ mod tests {
 
     #[test]
     fn a_flood_writes_ten_lines_and_the_next_line_counts_the_rest() {
-        let (mut limit, now) = (RateLimit::default(), Instant::now());
+        let mut limit = RateLimit::default();
+        let now = Instant::now();
         assert_eq!((0..100).filter_map(|_| limit.admit(now)).count(), 10);
         assert_eq!([limit.admit(now + WINDOW), limit.admit(now + WINDOW)], [Some(90), Some(0)]);
     }

@@ -19,7 +19,8 @@ impl Authority {
         let Principal::Token(bearer) = principal else { return None };
         let policy = self.policy.borrow();
         let policy = policy.as_ref()?;
-        let (token, now) = (policy.token(bearer)?, policy.cluster_time(Instant::now()));
+        let token = policy.token(bearer)?;
+        let now = policy.cluster_time(Instant::now());
         Some(self.usage.lock().present(token, now))
     }
 

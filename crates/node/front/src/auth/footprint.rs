@@ -32,7 +32,9 @@ impl Footprint<'_> {
         let rights = permissions.keys.of(self.keyspace());
         let is_served = matches!(self, Footprint::Served { .. });
         let right = |verb, sets| Right { verb, sets, is_served };
-        let (read, write, either) = ([&rights.read], [&rights.write], [&rights.read, &rights.write]);
+        let read = [&rights.read];
+        let write = [&rights.write];
+        let either = [&rights.read, &rights.write];
         match self {
             Footprint::Nothing => Ok(()),
             Footprint::Operation(operation) => operation.check(permissions),

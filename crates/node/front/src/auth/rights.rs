@@ -46,8 +46,9 @@ impl Rights {
     }
 
     pub fn new<'a>(grants: impl Iterator<Item = &'a Grant>, keyspaces: &Keyspaces) -> Self {
-        let (mut default, mut named, mut everywhere) =
-            (Prefixes::new(), BTreeMap::<_, Prefixes>::new(), Prefixes::new());
+        let mut default = Prefixes::new();
+        let mut named = BTreeMap::<_, Prefixes>::new();
+        let mut everywhere = Prefixes::new();
         for grant in grants.map(|grant| grant.converted(keyspaces)) {
             let writes = matches!(grant, Grant::Write(_) | Grant::WriteIn(..));
             match grant {
@@ -157,7 +158,8 @@ mod tests {
         ] {
             let rights = Rights::new([&grant].into_iter(), &keyspaces);
             for ((id, key), mark) in keys.into_iter().zip(expected.chars()) {
-                let (KeyRights { read, write }, key) = (rights.of(KeyspaceId(id)), key.as_bytes());
+                let KeyRights { read, write } = rights.of(KeyspaceId(id));
+                let key = key.as_bytes();
                 assert_eq!((read.contains(key), write.contains(key)), (mark == 'x', false), "{grant} in {id}");
                 if let Some(primary) = keyspaces.get(id).and(keyspaces.primary(id)) {
                     let found =

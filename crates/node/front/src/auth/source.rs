@@ -48,7 +48,9 @@ pub async fn read_access(
     limit: u32,
     deadline: Instant,
 ) -> Result<(Access, Keyspaces), Error> {
-    let (mut access, mut registry, mut keyspaces) = (Vec::new(), Registry::default(), Vec::new());
+    let mut access = Vec::new();
+    let mut registry = Registry::default();
+    let mut keyspaces = Vec::new();
     for row in coordinator.catalog_rows(CatalogPart::Access, limit, deadline).await? {
         match row {
             CatalogRow::Access(row) => access.push(row),

@@ -49,13 +49,15 @@ impl Node {
         let leader = Arc::new(Mutex::new(Leader { access, ..Leader::default() }));
         let authority = Authority::new(enforces);
         authority.wanted.get_or_init(Notify::new);
-        let (polled, began) = (Arc::clone(&leader), Instant::now());
+        let polled = Arc::clone(&leader);
+        let began = Instant::now();
         tokio::spawn(Arc::clone(&authority).follow(move |known| {
             let mut leader = polled.lock();
             leader.polls += 1;
             let access = Some(leader.access.clone()).filter(|access| Some(access.revision) != known);
             let cluster_time = PhysicalMs::new(began.elapsed().as_millis() as u64).unwrap();
-            let (is_cut_off, network) = (leader.is_cut_off, Arc::clone(&leader.network));
+            let is_cut_off = leader.is_cut_off;
+            let network = Arc::clone(&leader.network);
             async move {
                 drop(network.lock().await);
                 if is_cut_off {
@@ -82,7 +84,8 @@ impl Node {
 
     fn issue(&self, expires_ms: u64) -> String {
         let (token::Bearer { id, user, hash }, text) = token::generate("ada");
-        let (created, expires) = (PhysicalMs::default(), PhysicalMs::new(expires_ms).unwrap());
+        let created = PhysicalMs::default();
+        let expires = PhysicalMs::new(expires_ms).unwrap();
         self.change(|access| drop(access.tokens.insert(id, Token { id, user, hash, created, expires })));
         text
     }
@@ -250,7 +253,8 @@ async fn a_valid_token_is_refused_without_tls() {
 async fn a_retry_has_the_same_id_on_a_node_that_does_not_enforce() {
     let node = Node::start();
     let stored = |caller: Result<Caller, Error>| caller.unwrap().owner().txn_id(TxnId([1; 16]));
-    let (first, token) = (stored(node.user("ada").await), node.issue(99_000));
+    let first = stored(node.user("ada").await);
+    let token = node.issue(99_000);
     assert_eq!(stored(node.bearer(&token).await), first);
     let open = Node::enforcing(false);
     assert_eq!(stored(open.bearer(&open.issue(99_000)).await), first);
@@ -262,7 +266,9 @@ async fn a_retry_has_the_same_id_on_a_node_that_does_not_enforce() {
 async fn a_node_that_does_not_enforce_still_checks_the_credentials_that_it_gets() {
     let node = Node::enforcing(false);
     let freeze = async |credentials| node.authority.identify(credentials).await?.authorize_operation(FREEZE).await;
-    let (plain, token, expired) = (Credentials::plaintext(None), node.issue(99_000), node.issue(0));
+    let plain = Credentials::plaintext(None);
+    let token = node.issue(99_000);
+    let expired = node.issue(0);
     for credentials in [plain, plain.with_token(b"any"), plain.with_authorization(Some(b"Basic cHJveHk6"))] {
         assert_eq!(outcome(freeze(credentials).await), "OK");
     }
@@ -312,7 +318,9 @@ async fn a_stale_policy_still_admits_the_scrapes_of_a_monitor_whose_token_is_val
     const SCRAPE: Operation = Operation::new("GetStatus", &[Privilege::Monitor]);
     let node = Node::start();
     node.change(|access| drop(access.users.insert("ada".into(), ["monitor".into()].into())));
-    let (valid, expired, unknown) = (node.issue(3_600_000), node.issue(60_000), token::generate("ada").1);
+    let valid = node.issue(3_600_000);
+    let expired = node.issue(60_000);
+    let unknown = token::generate("ada").1;
     node.bearer(&valid).await.unwrap();
     node.cut_off_for(61 * SECOND);
     let table = [(&valid, SCRAPE, true), (&valid, FREEZE, false), (&expired, SCRAPE, false), (&unknown, SCRAPE, false)];

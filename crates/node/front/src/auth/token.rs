@@ -24,7 +24,8 @@ pub struct Bearer {
 /// Generates a token for `user`, and returns its text too.
 pub fn generate(user: &str) -> (Bearer, String) {
     // The thread's generator is cryptographic, and seeded by the operating system.
-    let (id, [high, low]) = (TokenId(rand::random()), rand::random::<[u128; 2]>());
+    let id = TokenId(rand::random());
+    let [high, low] = rand::random::<[u128; 2]>();
     let text = format!("{PREFIX}{id}_{high:032x}{low:032x}_{user}");
     (Bearer { id, user: user.to_owned(), hash: hash(&text) }, text)
 }
@@ -45,7 +46,8 @@ pub(crate) fn parse_header(value: &[u8]) -> Option<Bearer> {
 pub(crate) fn parse(text: &[u8]) -> Option<Bearer> {
     let text = std::str::from_utf8(text).ok()?.trim_ascii();
     let (id, rest) = text.strip_prefix(PREFIX)?.split_once('_')?;
-    let (id, (secret, user)) = (TokenId::parse(id)?, rest.split_once('_')?);
+    let id = TokenId::parse(id)?;
+    let (secret, user) = rest.split_once('_')?;
     let is_valid = secret.len() == 64 && check_user_name(user).is_ok();
     is_valid.then(|| Bearer { id, user: user.to_owned(), hash: hash(text) })
 }

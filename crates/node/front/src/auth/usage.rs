@@ -121,7 +121,8 @@ mod tests {
     #[test]
     fn an_idle_connection_gets_a_week_or_a_quarter_of_notice() {
         for (hours, due, before) in [(720, 552, "watched"), (48, 36, "quiet")] {
-            let (mut usage, token) = (Usage::default(), lasting(hours));
+            let mut usage = Usage::default();
+            let token = lasting(hours);
             let _connection = usage.present(&token, hour(0));
             let states = [due - 1, due, due, hours - 1, hours, hours + 25].map(|n| state(&mut usage, &token, hour(n)));
             assert_eq!(states, [before, "logged", "due", "logged", "logged", "quiet"]);
@@ -130,7 +131,8 @@ mod tests {
 
     #[test]
     fn a_warning_spans_a_daily_job_and_ends_with_disuse_extension_or_revocation() {
-        let (mut usage, token) = (Usage::default(), lasting(720));
+        let mut usage = Usage::default();
+        let token = lasting(720);
         usage.present(&token, hour(600));
         assert_eq!([624, 626].map(|n| state(&mut usage, &token, hour(n))), ["logged", "quiet"]);
         let _connection = usage.present(&token, hour(700));
@@ -141,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_short_lived_token_is_reported_only_while_clients_keep_presenting_it_after_its_end() {
-        let (mut usage, token) = (Usage::default(), lasting(24));
+        let mut usage = Usage::default();
+        let token = lasting(24);
         let _connection = usage.present(&token, hour(0));
         assert_eq!(state(&mut usage, &token, hour(23)), "quiet");
         let states = [0, REPLACE_MS - 1, REPLACE_MS].map(|ms| {

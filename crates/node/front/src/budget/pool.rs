@@ -135,7 +135,8 @@ impl Pool {
     /// Creates a pool of `bytes`.
     pub fn new(bytes: usize) -> Self {
         let lanes = [bytes / 8, bytes / 8, bytes / 4 * 3].map(Lane::new);
-        let (waiters, sizes) = (Semaphore::new(MAX_WAITING), RecentSizes::default());
+        let waiters = Semaphore::new(MAX_WAITING);
+        let sizes = RecentSizes::default();
         Self { node: Arc::new(Shared { lanes, waiters, refused: AtomicU64::new(0), sizes }), share: None }
     }
 

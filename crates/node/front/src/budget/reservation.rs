@@ -130,7 +130,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_requests_known_to_have_large_responses_wait_before_they_run() {
-        let (pool, now) = (Pool::new(1 << 20), Instant::now());
+        let pool = Pool::new(1 << 20);
+        let now = Instant::now();
         let full = pool.force(1 << 20);
         let first = Reservation::new(&pool, signature("large"));
         first.ready(now).await.unwrap();

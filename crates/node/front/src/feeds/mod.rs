@@ -86,7 +86,8 @@ impl Session {
             let name = FeedName { owner: self.caller().name().unwrap_or_default().to_owned(), name: request.name };
             name.check().map_err(|why| Error::definite(Reason::InvalidArgument, format!("{why}; nothing was changed")))?;
             let resumed = request.resume.map(|bytes| Token::parse(&bytes, coordinator.limits().key_bytes)).transpose()?;
-            let (keyspace, wanted) = (request.keyspace, request.keys.filter(|_| resumed.is_none()));
+            let keyspace = request.keyspace;
+            let wanted = request.keys.filter(|_| resumed.is_none());
             // A standby has no position to store, and a stopped cluster may have been replaced.
             if coordinator.check_sender(Sender::Native, KeyspaceId::FEEDS).is_err() {
                 Sender::Native.check_standby(coordinator.confirmed_routes(deadline).await?.keyspaces().standby())?;
@@ -144,7 +145,8 @@ impl Session {
         let front = self.memory().ingress().front()?;
         let deadline = front.deadline(0, timeout).min(Instant::now() + front.max_commit());
         self.caller().authorize(Footprint::Nothing, deadline).await?;
-        let (_permit, timer) = (front.admit(DiskUse::Finishing)?, front.metrics().requests.start(method));
+        let _permit = front.admit(DiskUse::Finishing)?;
+        let timer = front.metrics().requests.start(method);
         let result = call(front, deadline).await;
         timer.finish(result.as_ref().map(drop).map_err(|error| error.reason));
         result.map_err(|error| self.caller().redact(error))
@@ -159,7 +161,8 @@ impl Session {
         if !separate && new.may_replace_one_of(&front.coordinator().read_feeds(deadline).await?.1) {
             return Err(feeds::other_owner(&new.name.name));
         }
-        let (id, actor) = (RequestId(rand::random()), self.caller().name().unwrap_or("unnamed").to_owned());
+        let id = RequestId(rand::random());
+        let actor = self.caller().name().unwrap_or("unnamed").to_owned();
         let kind = CatalogCommandKind::Hold(HoldCommand::Feed(FeedCommand::Create(new)));
         front.run_catalog(id, actor, kind, deadline).await.map(drop)
     }

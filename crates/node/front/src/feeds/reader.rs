@@ -58,9 +58,10 @@ pub(super) struct Reader {
 impl Reader {
     pub(super) fn new(session: Session, feed: Arc<Feed>, token: Token, previous: bool) -> Result<Self, Error> {
         let ingress = session.memory().ingress();
-        let (front, check_period) =
-            (Arc::clone(ingress.front()?), CHECK_PERIOD.min(ingress.watches()?.retention() / 8));
-        let (mode, checked_at) = (Mode::Whole, Instant::now());
+        let front = Arc::clone(ingress.front()?);
+        let check_period = CHECK_PERIOD.min(ingress.watches()?.retention() / 8);
+        let mode = Mode::Whole;
+        let checked_at = Instant::now();
         Ok(Self {
             session,
             front,
@@ -109,7 +110,8 @@ impl Reader {
 
     /// Reads one page of the initial rows.
     async fn rows(&mut self, start: Bytes) -> Result<Response, Error> {
-        let (keyspace, at) = (self.feed.keyspace, self.token.position.ts());
+        let keyspace = self.feed.keyspace;
+        let at = self.token.position.ts();
         let rest = Interval::new(start, self.feed.keys.end().clone())
             .map_err(|_| Error::definite(Reason::CursorInvalid, "the token points outside of the feed's range"))?;
         let mut scan = self.session.reader(keyspace, None).at(at).scan(rest);
@@ -121,8 +123,8 @@ impl Reader {
             version: Some(version),
             previous: None,
         };
-        let (end, has_events) =
-            (Position::new(at, cursor.as_ref().map(Cursor::start_of).transpose()?), !entries.is_empty());
+        let end = Position::new(at, cursor.as_ref().map(Cursor::start_of).transpose()?);
+        let has_events = !entries.is_empty();
         let batch = self.batch(entries.into_iter().map(event).collect(), end, has_events);
         Ok((FeedBatch { initial: true, ..batch }, reply.charge))
     }
@@ -132,9 +134,12 @@ impl Reader {
         loop {
             if self.watch.is_none() {
                 let mut request = WatchRequest::range(self.feed.keys.clone());
-                (request.keyspace, request.after) = (self.feed.keyspace, Some(self.token.position.ts()));
-                (request.previous, request.progress) = (self.previous, Some(PROGRESS.min(self.check_period)));
-                (request.whole_transactions, request.update_bytes) = (self.mode == Mode::Whole, BACKLOG_BYTES);
+                request.keyspace = self.feed.keyspace;
+                request.after = Some(self.token.position.ts());
+                request.previous = self.previous;
+                request.progress = Some(PROGRESS.min(self.check_period));
+                request.whole_transactions = self.mode == Mode::Whole;
+                request.update_bytes = BACKLOG_BYTES;
                 request.reports_catch_up = self.is_catching_up;
                 self.watch = Some(self.session.open_watch(request, None).await?);
             }
@@ -145,11 +150,13 @@ impl Reader {
                 Err(error) => error.reason == Reason::BatchTooLarge,
             };
             if is_large && self.mode == Mode::Whole {
-                (self.mode, self.watch) = (Mode::Fragments(None), None);
+                self.mode = Mode::Fragments(None);
+                self.watch = None;
                 continue;
             }
             let (update, charge) = next?;
-            let (mut events, mut end) = (update.events, update.resolved);
+            let mut events = update.events;
+            let mut end = update.resolved;
             let mut has_events = !events.is_empty();
             if let Mode::Fragments(known) = self.mode
                 && let Some(ts) = known.or(events.first().map(|event| event.position.ts))
@@ -159,7 +166,10 @@ impl Reader {
                     self.mode = Mode::Fragments(Some(ts));
                     return Ok((FeedBatch { events, resolved: end, ..FeedBatch::default() }, Some(charge)));
                 }
-                (self.mode, self.watch, end, has_events) = (Mode::Whole, None, ts, true);
+                self.mode = Mode::Whole;
+                self.watch = None;
+                end = ts;
+                has_events = true;
             }
             return Ok((self.batch(events, Position::new(end, None), has_events), Some(charge)));
         }
@@ -171,7 +181,8 @@ impl Reader {
             self.token.last_events = end.clone();
         }
         let resolved = if end.next_row.is_some() { Timestamp::ZERO } else { end.ts() };
-        (self.token.position, self.token.has_events) = (end, has_events);
+        self.token.position = end;
+        self.token.has_events = has_events;
         FeedBatch { events, token: Some(self.token.to_bytes()), resolved, ..FeedBatch::default() }
     }
 
@@ -194,7 +205,8 @@ impl Reader {
     /// Notices a takeover or a drop, and advances a feed whose consumer has acknowledged every event. An idle feed would
     /// otherwise reach the limit of the lag.
     async fn check(&mut self) -> Result<(), Error> {
-        let (coordinator, token) = (self.front.coordinator(), &self.token);
+        let coordinator = self.front.coordinator();
+        let token = &self.token;
         let deadline = self.front.deadline(0, Some(CHECK_TIMEOUT));
         let acknowledged = coordinator.feed_position(token, deadline).await?;
         let idle_ms = token.position.ts().physical().unix_ms().saturating_sub(acknowledged.ts().physical().unix_ms());

@@ -66,7 +66,8 @@ impl ProtocolMetrics {
     /// Creates the series of a method.
     pub fn method(&self, protocol: &'static str, method: &'static str) -> Arc<MethodMetrics> {
         let labels = [protocol, method];
-        let (seconds, open) = (self.seconds.with_label_values(&labels), self.open.with_label_values(&labels));
+        let seconds = self.seconds.with_label_values(&labels);
+        let open = self.open.with_label_values(&labels);
         Arc::new(MethodMetrics { labels, seconds, errors: self.errors.clone(), open })
     }
 }

@@ -48,7 +48,8 @@ impl ReplicaMetrics {
 impl ReplicaSeries<'_> {
     /// Sets a gauge. `None` means that the value is unknown, and removes the series.
     pub fn gauge(&self, name: &'static str, help: &str, value: impl Into<Option<u64>>) {
-        let (families, mut gauges) = (Families(&self.metrics.registry), self.metrics.gauges.lock());
+        let families = Families(&self.metrics.registry);
+        let mut gauges = self.metrics.gauges.lock();
         let family = gauges.entry(name).or_insert_with(|| families.gauges(name, help, &["group"]));
         match value.into() {
             Some(value) => family.with_label_values(&self.label).set(gauge_value(value)),

@@ -39,7 +39,8 @@ impl RequestMetrics {
     /// The counts since the node started.
     pub(super) fn totals(&self) -> TrafficSample {
         let buckets = latency_buckets().len();
-        let (mut reads, mut writes) = (vec![0; buckets], vec![0; buckets]);
+        let mut reads = vec![0; buckets];
+        let mut writes = vec![0; buckets];
         for metric in self.seconds.collect().iter().flat_map(MetricFamily::get_metric) {
             let is_read = metric.get_label().iter().any(|method| READ_METHODS.contains(&method.value()));
             add_buckets(if is_read { &mut reads } else { &mut writes }, metric);
@@ -100,7 +101,9 @@ mod tests {
     fn requests_are_in_flight_until_answered_or_dropped_and_errors_have_reasons() {
         let metrics = Metrics::new();
         let requests = &metrics.requests;
-        let (a, b, c) = (requests.start("Get"), requests.start("Get"), requests.start("Put"));
+        let a = requests.start("Get");
+        let b = requests.start("Get");
+        let c = requests.start("Put");
         assert_eq!(requests.in_flight.get(), 3);
         a.finish(Ok(()));
         b.finish(Err(Reason::Overloaded));

@@ -47,7 +47,8 @@ impl TrafficRing {
     }
 
     pub fn history(&self) -> TrafficHistory {
-        let (ring, now) = (self.0.lock(), Instant::now());
+        let ring = self.0.lock();
+        let now = Instant::now();
         let age_ms = |at: &Instant| (now - *at).as_millis() as u64;
         let samples = ring.iter().zip(ring.iter().skip(1)).map(|((start, old), (end, new))| TrafficSample {
             age_ms: age_ms(end),

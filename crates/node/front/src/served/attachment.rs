@@ -28,7 +28,8 @@ struct Shared {
 
 impl Attachment {
     pub(super) fn new(ingress: &Arc<Ingress>, front: &Arc<Front>, id: u32, served: Served) -> Self {
-        let (front, memory) = (Arc::clone(front), Memory::new(Arc::clone(ingress), None));
+        let front = Arc::clone(front);
+        let memory = Memory::new(Arc::clone(ingress), None);
         Self(Arc::new(Shared { front, id: KeyspaceId(id), served, memory }))
     }
 

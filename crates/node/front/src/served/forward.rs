@@ -54,7 +54,8 @@ impl Attachment {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
         let delegation = self.memory().ingress().authority().delegate(users.iter().map(|user| user.caller()));
-        let (question, deadline) = (Envelope { delegation, request }.encode_to_vec().into(), Instant::now() + timeout);
+        let question = Envelope { delegation, request }.encode_to_vec().into();
+        let deadline = Instant::now() + timeout;
         Box::pin(async move {
             let _span = trace::span(Phase::Forwarded);
             self.front().coordinator().dispatcher().peers().ask_port_once(node, &self.port(), question, deadline).await
@@ -66,7 +67,8 @@ impl Attachment {
         &self,
         handler: impl Fn(Vec<Session>, Bytes) -> BoxFuture<'static, Result<Bytes, Error>> + Send + Sync + 'static,
     ) {
-        let (attachment, _open) = (self.clone(), OpenPort(self));
+        let attachment = self.clone();
+        let _open = OpenPort(self);
         self.front().coordinator().dispatcher().peers().serve_port(&self.port(), move |_, question| {
             let admitted = attachment.admit(question).map(|(users, request, charge)| (handler(users, request), charge));
             Box::pin(async move {

@@ -103,11 +103,12 @@ impl Large {
         missing: Vec<String>,
         not_after: Option<Timestamp>,
     ) -> Result<Timestamp, Error> {
-        let (front, scope) =
-            (self.attachment.front(), |attachment: &Attachment| (attachment.sender(), attachment.id()));
+        let front = self.attachment.front();
+        let scope = |attachment: &Attachment| (attachment.sender(), attachment.id());
         let parts = others.into_iter().map(|(attachment, part)| (scope(attachment), part)).collect();
         let others = OtherKeyspaces { parts, missing };
-        let (_permit, timer) = (front.admit(DiskUse::Negligible)?, front.metrics().requests.start("Commit"));
+        let _permit = front.admit(DiskUse::Negligible)?;
+        let timer = front.metrics().requests.start("Commit");
         let deadline = Instant::now() + front.max_commit() * DEADLINE_FACTOR;
         let _span = trace::span(Phase::Commit);
         let result =

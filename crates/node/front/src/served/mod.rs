@@ -213,7 +213,8 @@ impl ServedKeyspace {
         if front.coordinator().routes().current().keyspaces().named(&self.name).is_some() {
             return Ok(());
         }
-        let (name, protocol) = (self.name.clone(), self.protocol.to_owned());
+        let name = self.name.clone();
+        let protocol = self.protocol.to_owned();
         let clock = self.step.map(|step| (step, Timestamp::ZERO));
         let command = ServedCommand::Create { name, protocol, clock, importing: false, history_ms: 0 };
         propose(front, self.protocol, command, deadline).await?;

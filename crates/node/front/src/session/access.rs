@@ -40,7 +40,8 @@ impl Session {
     ) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.caller.authorize_operation(MANAGE).await?;
-            let (front, actor) = (self.front()?, self.caller.name().unwrap_or("unnamed").to_owned());
+            let front = self.front()?;
+            let actor = self.caller.name().unwrap_or("unnamed").to_owned();
             let kind = CatalogCommandKind::Access(command);
             front.run_catalog(id, actor, kind, front.deadline(0, timeout)).await.map(drop)
         })

@@ -36,7 +36,8 @@ impl Session {
                 None if keyspace == KeyspaceId::DEFAULT => "default".to_owned(),
                 None => keyspace.0.to_string(),
             };
-            let (ingress, actor) = (self.memory.ingress(), self.caller.name().unwrap_or("unnamed").to_owned());
+            let ingress = self.memory.ingress();
+            let actor = self.caller.name().unwrap_or("unnamed").to_owned();
             let subject = format!("keyspace {name}: keys {}", quote_range(keys));
             // Deletes of prefixes must not use up the events for those of a whole keyspace.
             let source = format!("{action} {actor} {name} {}", keys.end().as_key().is_some());
@@ -61,8 +62,10 @@ impl Session {
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
         let record = async {
-            let (deadline, to) = (self.front()?.deadline(0, timeout), self.next_timestamp(timeout).await?);
-            let (actor, details) = (self.caller.name().unwrap_or("unnamed").to_owned(), format!("at {to}"));
+            let deadline = self.front()?.deadline(0, timeout);
+            let to = self.next_timestamp(timeout).await?;
+            let actor = self.caller.name().unwrap_or("unnamed").to_owned();
+            let details = format!("at {to}");
             tracing::info!(user = actor, action, subject, %to, "{message}");
             self.memory.ingress().audit(LocalEvent { address: None, action, actor, subject, details }, deadline).await
         };

@@ -71,7 +71,8 @@ impl Session {
             };
             let deadline = self.front()?.deadline_of(&request, timeout);
             let ask = |owner: Option<String>, left| {
-                let (request, received) = (request.clone(), received.clone());
+                let request = request.clone();
+                let received = received.clone();
                 async move { self.run_by(request, Owner(owner.as_deref()), None, Some(left), received).await }
             };
             self.ask_senders(Question { writes: true, weigh }, deadline, ask).await

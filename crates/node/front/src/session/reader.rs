@@ -118,7 +118,8 @@ impl<'a> Reader<'a> {
 
     /// Counts the keys of a range.
     pub async fn count(self, interval: Interval) -> Result<u64, Error> {
-        let (mut scan, mut total) = (ScanPageRequest { keys_only: true, count_only: true, ..self.scan(interval) }, 0);
+        let mut scan = ScanPageRequest { keys_only: true, count_only: true, ..self.scan(interval) };
+        let mut total = 0;
         loop {
             total += self.page(&mut scan).await?.count;
             if scan.cursor.is_none() {

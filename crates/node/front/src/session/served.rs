@@ -30,7 +30,8 @@ impl Session {
         writes: &[Interval],
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
-        let (caller, deadline) = (self.caller_with(false), self.front()?.deadline(0, timeout));
+        let caller = self.caller_with(false);
+        let deadline = self.front()?.deadline(0, timeout);
         if reads.is_empty() && writes.is_empty() {
             return caller.authorize(Footprint::Nothing, deadline).await;
         }

@@ -37,7 +37,8 @@ impl Session {
     /// As [`Session::next_timestamp`].
     pub async fn reserve_microseconds(&self, count: u8) -> Result<Range<u64>, Error> {
         let (front, deadline) = self.authorize(Footprint::Nothing, None).await?;
-        let (_span, count) = (trace::span(Phase::Reads), u32::from(count) * Timestamp::PER_MICROSECOND);
+        let _span = trace::span(Phase::Reads);
+        let count = u32::from(count) * Timestamp::PER_MICROSECOND;
         Ok(self.redact(front.coordinator().next_timestamps(count, deadline).await)?.microseconds(count))
     }
 
@@ -168,7 +169,8 @@ impl Session {
         let _permit = front.permit()?;
         self.caller.authorize(Footprint::Reservation(keyspace, wanted.intervals()), deadline).await?;
         // A reader must not be able to hold off writers.
-        let (permissions, mut ranges) = (self.caller.current_permissions()?, wanted.intervals().to_vec());
+        let permissions = self.caller.current_permissions()?;
+        let mut ranges = wanted.intervals().to_vec();
         let is_internal = |range: &_| self.caller.binding().is_some() && INTERNAL_ROWS.covers(range);
         ranges.retain(|range| is_internal(range) || permissions.keys.of(keyspace).write.covers(range));
         let is_whole = ranges.len() == wanted.intervals().len();

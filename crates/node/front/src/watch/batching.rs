@@ -46,13 +46,15 @@ impl Batching {
 
     /// The number and size of the first events that fit into `max_bytes`. The last unit may overdraw the credit.
     fn fitting(&self, watcher: &Watcher, credit: usize, max_bytes: usize) -> (usize, usize) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for unit in self.units(watcher) {
             let with_unit = bytes + size(unit);
             if bytes >= credit || with_unit > max_bytes {
                 break;
             }
-            (count, bytes) = (count + unit.len(), with_unit);
+            count += unit.len();
+            bytes = with_unit;
         }
         (count, bytes)
     }
@@ -88,7 +90,8 @@ impl Batching {
 
     /// Consumes all pages of the next transaction, or nothing.
     async fn gather(&mut self, watcher: &mut Watcher, reserved: usize) -> Result<Vec<Event>, Error> {
-        let (mut events, mut bytes) = (Vec::new(), 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
         let Some(ts) = watcher.events().first().map(|event| event.position.ts) else { return Ok(events) };
         watcher.want(ts);
         loop {

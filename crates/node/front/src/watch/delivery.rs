@@ -95,7 +95,8 @@ impl<'a> Delivery<'a> {
 
     /// Rounds down to a 32nd of the interval, so that idle watches wake the node together.
     fn next_notice(&self) -> Instant {
-        let (started_at, progress) = (self.stream.watches.started_at, self.watcher.spec().progress);
+        let started_at = self.stream.watches.started_at;
+        let progress = self.watcher.spec().progress;
         let due = started_at.elapsed() + progress;
         started_at + due - Duration::from_nanos((due.as_nanos() % (progress / 32).as_nanos()) as u64)
     }
@@ -131,7 +132,8 @@ impl<'a> Delivery<'a> {
     }
 
     async fn respond(&mut self) -> Result<(), Error> {
-        let (stream, events) = (self.stream, self.watcher.events());
+        let stream = self.stream;
+        let events = self.watcher.events();
         let reserved = self.batching.bytes_to_reserve(&self.watcher, self.control.credit());
         let release_at = if events.is_empty() { Instant::now() + HOLD } else { self.release_at };
         let mut reserving = pin!(stream.outbox.reserve(reserved));
@@ -152,9 +154,11 @@ impl<'a> Delivery<'a> {
         self.authorize()?;
         let bytes: usize = events.iter().map(Event::bytes).sum();
         self.control.credit.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), SeqCst);
-        let (resolved, fragment) = (self.watcher.resolved(), self.watcher.is_fragment());
+        let resolved = self.watcher.resolved();
+        let fragment = self.watcher.is_fragment();
         self.requested.take_if(|at| *at <= resolved);
-        (self.sent_fragment, self.notice_at) = (fragment, self.next_notice());
+        self.notice_at = self.next_notice();
+        self.sent_fragment = fragment;
         stream.watches.front.metrics().watch.events.inc_by(events.len() as u64);
         let response = WatchUpdate { id: self.id, events, resolved, fragment, error: None };
         stream.outbox.send(response, ticket);

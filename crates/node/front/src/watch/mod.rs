@@ -84,7 +84,8 @@ impl Session {
         let batching = Batching::new(&create);
         let watcher = stream.start(create, timeout).await.map_err(|error| stream.report(error))?;
         tokio::spawn(async move {
-            let (control, _slot) = (Control::new(i64::MAX), slot);
+            let control = Control::new(i64::MAX);
+            let _slot = slot;
             if reports_catch_up {
                 control.request_progress();
             }
@@ -175,7 +176,8 @@ impl Stream {
 
     /// Runs the stream's watches until they end, or until the stream has to end.
     async fn supervise(&self, watches: impl Future<Output = Result<(), Error>>) {
-        let (drained, timeout) = (self.watches.front.drained(), self.watches.limits.stall_timeout);
+        let drained = self.watches.front.drained();
+        let timeout = self.watches.limits.stall_timeout;
         let error = tokio::select! {
             biased;
             () = self.outbox.closed() => return,

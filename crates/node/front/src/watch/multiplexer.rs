@@ -32,7 +32,8 @@ pub(super) async fn run(
     stream: &Arc<Stream>,
     commands: BoxStream<'static, Result<WatchCommand, Error>>,
 ) -> Result<(), Error> {
-    let (mut this, mut commands) = (Multiplexer::default(), commands.fuse());
+    let mut this = Multiplexer::default();
+    let mut commands = commands.fuse();
     loop {
         tokio::select! {
             biased;

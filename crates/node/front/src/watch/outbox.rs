@@ -51,8 +51,10 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub(super) fn new(pool: Arc<Pool>) -> (Self, WatchUpdates) {
-        let (queue, closed) = (Arc::<Mutex<Queue>>::default(), CancellationToken::new());
-        let (shared, mut open) = (Arc::clone(&queue), Some(closed.clone().drop_guard()));
+        let queue = Arc::<Mutex<Queue>>::default();
+        let closed = CancellationToken::new();
+        let shared = Arc::clone(&queue);
+        let mut open = Some(closed.clone().drop_guard());
         let responses = stream::poll_fn(move |context| {
             let mut queue = shared.lock();
             if let Some((response, ticket)) = queue.responses.pop_front() {
@@ -89,7 +91,10 @@ impl Outbox {
 
     /// Ends the stream without the queued responses.
     pub(super) fn abort(&self, error: Error) {
-        self.update(|queue| (queue.responses, queue.end) = (VecDeque::new(), Some(Err(error))));
+        self.update(|queue| {
+            queue.responses = VecDeque::new();
+            queue.end = Some(Err(error));
+        });
     }
 
     fn update(&self, change: impl FnOnce(&mut Queue)) {
@@ -112,7 +117,8 @@ impl Outbox {
     pub(super) async fn stalled(&self, timeout: Duration) {
         let mut checks = 0;
         while checks < STALL_CHECKS {
-            let (taken, is_waiting) = (self.queue.lock().taken, self.space.available_permits() < QUEUE_BYTES as usize);
+            let taken = self.queue.lock().taken;
+            let is_waiting = self.space.available_permits() < QUEUE_BYTES as usize;
             tokio::time::sleep(timeout / STALL_CHECKS).await;
             checks = if is_waiting && self.queue.lock().taken == taken { checks + 1 } else { 0 };
         }

@@ -14,7 +14,8 @@ pub fn warnings(feeds: &[Feed]) -> Vec<String> {
 }
 
 fn warning(feed: &Feed) -> Option<String> {
-    let (title, owner) = (feed.title(), feed.owner.as_deref().unwrap_or("\"\""));
+    let title = feed.title();
+    let owner = feed.owner.as_deref().unwrap_or("\"\"");
     let drop = format!("run `drover feed drop {} --owner {owner}`", feed.name);
     match &feed.broken {
         Some(why) => Some(format!("feed {title} is broken, because {why}; {drop}, and have its consumer start again")),

@@ -240,10 +240,12 @@ impl Health {
 /// Evaluates an observation.
 pub fn assess(observation: &Observation) -> Health {
     let cluster = Cluster::new(observation);
-    let (healing, refusals) = (Healing::of(&cluster), refusals::find(&cluster));
+    let healing = Healing::of(&cluster);
+    let refusals = refusals::find(&cluster);
     let verification = verification::replicas(&cluster);
     let survives = Some(Survival::new(&cluster));
-    let (feeds, mut warnings) = (observation.feeds.as_ref().map(Feed::all), problems::warnings(&cluster));
+    let feeds = observation.feeds.as_ref().map(Feed::all);
+    let mut warnings = problems::warnings(&cluster);
     warnings.extend(feeds::warnings(feeds.as_deref().unwrap_or_default()));
     Health { healing, refusals, verification, survives, feeds, ..Health::new(problems::find(&cluster), warnings) }
 }

@@ -18,11 +18,13 @@ pub fn warnings(jobs: &[SplitJobStatus], now_ms: u64) -> impl Iterator<Item = St
 }
 
 fn waiting(status: &SplitJobStatus, now_ms: u64) -> Option<String> {
-    let (job, progress) = (status.job.as_ref()?, status.progress.as_ref()?);
+    let job = status.job.as_ref()?;
+    let progress = status.progress.as_ref()?;
     let is_copied = job.phase() == Phase::Backfill && !job.paused && job.rows.is_some();
     let misses = progress.projected_pause_ms > job.max_pause_ms.into() && !progress.waits_for.is_empty();
     (is_copied && misses && now_ms.saturating_sub(job.changed_unix_ms) >= WAITING_MS).then(|| {
-        let (id, why) = (job.job_id, &progress.waits_for);
+        let id = job.job_id;
+        let why = &progress.waits_for;
         if u64::from(job.max_pause_ms) >= MAX_PAUSE_MS {
             return format!("job {id} cannot cut over and waits for {why}");
         }
@@ -40,7 +42,8 @@ fn waiting(status: &SplitJobStatus, now_ms: u64) -> Option<String> {
 
 /// No operator watches the planner's moves.
 fn exceeded(job: &SplitJob, now_ms: u64) -> Option<String> {
-    let (id, allowed_ms) = (job.job_id, u64::from(job.max_pause_ms));
+    let id = job.job_id;
+    let allowed_ms = u64::from(job.max_pause_ms);
     let ms = job.pauses.iter().map(|pause| pause.write_us / 1_000).max().filter(|ms| *ms > allowed_ms)?;
     (job.actor == PLANNER_ACTOR && now_ms.saturating_sub(job.changed_unix_ms) < RECENT_MS).then(|| {
         format!(

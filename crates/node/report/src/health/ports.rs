@@ -82,7 +82,8 @@ fn excess(ports: &Alike, bad: fn(&PortStatus) -> u64) -> Option<String> {
 
 pub fn warnings(cluster: &Cluster) -> Vec<String> {
     let warning = |ports: Alike| {
-        let (status @ PortStatus { port, protocol, keyspace, .. }, nodes) = (ports[0].1, nodes(&ports));
+        let status @ PortStatus { port, protocol, keyspace, .. } = ports[0].1;
+        let nodes = nodes(&ports);
         match status.state() {
             State::Missing => Some(format!(
                 "{nodes} restarted without the port for {protocol}; restart with the setting {port}.listen, or once \

@@ -119,7 +119,8 @@ fn time_ahead(cluster: &Cluster, agreed: u64) -> Option<Problem> {
 
 /// Describes how `clock` differs from `agreed`, if it is known and too far off.
 fn offset(clock: u64, agreed: u64, max_ms: u64) -> Option<String> {
-    let (ms, direction) = (clock.abs_diff(agreed), if clock > agreed { "ahead of" } else { "behind" });
+    let ms = clock.abs_diff(agreed);
+    let direction = if clock > agreed { "ahead of" } else { "behind" };
     let time = humantime::format_duration(Duration::from_secs(ms / 1_000));
     (clock != 0 && ms > max_ms).then(|| format!("{time} {direction}"))
 }
@@ -208,7 +209,8 @@ fn failed_move(job: &SplitJob) -> Problem {
 }
 
 fn stalled_adoption(keyspace: &Keyspace) -> Problem {
-    let (name, error) = (&keyspace.name, keyspace.tries.as_ref().map_or("", |tries| &tries.last_error));
+    let name = &keyspace.name;
+    let error = keyspace.tries.as_ref().map_or("", |tries| &tries.last_error);
     let why = if error.is_empty() { String::new() } else { format!(": {error}") };
     let limit = match keyspace.state() {
         State::Switching => format!(", or allow a longer pause with `drover keyspace adopt {name} --max-pause 10s`"),
@@ -223,7 +225,8 @@ fn stalled_adoption(keyspace: &Keyspace) -> Problem {
 }
 
 pub fn warnings(cluster: &Cluster) -> Vec<String> {
-    let (observed, mut warnings) = (cluster.observed, Vec::new());
+    let observed = cluster.observed;
+    let mut warnings = Vec::new();
     for (voters, risk) in [(1, "one voter, which tolerates no failure"), (2, "two voters, which tolerate no failure")] {
         let groups: Vec<u64> =
             cluster.groups.iter().filter(|one| one.voters.len() == voters).map(|one| one.id).collect();
@@ -299,7 +302,8 @@ fn near_quota(Keyspace { name, quota, .. }: &Keyspace) -> Option<String> {
 }
 
 fn not_attached(keyspace: &Keyspace) -> Option<String> {
-    let (name, served) = (&keyspace.name, keyspace.served.as_ref().filter(|_| keyspace.state() != State::Dropping)?);
+    let name = &keyspace.name;
+    let served = keyspace.served.as_ref().filter(|_| keyspace.state() != State::Dropping)?;
     let state = ServedState::from(served);
     let advice = match state {
         ServedState::Attached => return None,

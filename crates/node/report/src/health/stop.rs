@@ -54,7 +54,8 @@ impl StopCheck {
 impl StopRequest {
     /// Evaluates the catalog's groups, or the error of reading them, and a later poll of all nodes.
     pub fn check(&self, groups: Result<Vec<GroupInfo>, String>, statuses: &[NodeStatus]) -> StopCheck {
-        let (mut absent, mut general) = (BTreeSet::new(), Vec::new());
+        let mut absent = BTreeSet::new();
+        let mut general = Vec::new();
         let mut select = |matches: &dyn Fn(&NodeStatus) -> bool| {
             let found: Vec<_> = statuses.iter().filter(|node| matches(node)).map(|node| NodeId(node.node_id)).collect();
             absent.extend(&found);

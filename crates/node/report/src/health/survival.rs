@@ -104,14 +104,16 @@ pub(super) fn warnings(cluster: &Cluster) -> Vec<String> {
         let groups = dependents(cluster, nodes);
         // Advise on a badly placed group first, because bad placement persists after a failed voter returns.
         let worst = groups.iter().min_by_key(|group| outlasts(&group.voters, nodes))?;
-        let (ids, fix) = (list("group", groups.iter().map(|group| &group.id)), remedy(cluster, &zones, worst, nodes));
+        let ids = list("group", groups.iter().map(|group| &group.id));
+        let fix = remedy(cluster, &zones, worst, nodes);
         Some(format!("losing zone {name} would take the majority of {ids}; {fix}"))
     };
     zones.0.iter().filter_map(warning).chain(unused_leader_zones(cluster)).collect()
 }
 
 fn remedy(cluster: &Cluster, zones: &Zones, group: &Group, zone: &BTreeSet<u64>) -> String {
-    let (voters, tolerated) = (group.voters.len(), group.voters.len().saturating_sub(1) / 2);
+    let voters = group.voters.len();
+    let tolerated = group.voters.len().saturating_sub(1) / 2;
     let unzoned = cluster.up.values().filter(|node| node.zone.is_empty()).count();
     let places = unzoned + zones.0.values().map(|nodes| nodes.len().min(tolerated)).sum::<usize>();
     if group.is_majority(group.running.difference(zone).count()) {

@@ -31,7 +31,8 @@ pub struct Standby {
 
 impl From<v1::Standby> for Standby {
     fn from(standby: v1::Standby) -> Self {
-        let (state, progress) = (standby.state(), standby.progress.unwrap_or_default());
+        let state = standby.state();
+        let progress = standby.progress.unwrap_or_default();
         let text = |raw| Timestamp::from_raw(raw).to_string();
         let has_lag = progress.backup.is_some() && state != v1::standby::State::Promoted;
         let is_failing = !standby.failure.is_empty() && state != v1::standby::State::Promoting;

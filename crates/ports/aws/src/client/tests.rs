@@ -15,7 +15,8 @@ async fn serve(responses: Vec<String>) -> (Client, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = Client::new(Dialer::default(), &listener.local_addr().unwrap().to_string());
     let server = tokio::spawn(async move {
-        let (mut stream, mut requests) = (BufReader::new(listener.accept().await.unwrap().0), Vec::new());
+        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+        let mut requests = Vec::new();
         for response in responses {
             stream.read_until(b'}', &mut requests).await.unwrap();
             stream.write_all(response.as_bytes()).await.unwrap();

@@ -59,7 +59,8 @@ impl Database {
     /// Authorizes the caller, and looks up a table by its name or ARN. Absence is never cached.
     pub async fn table(&self, call: &Call, table: &str, access: Access) -> Result<Lease> {
         let name = self.authorize(call, table, access).await?;
-        let (arrived, slot) = (Instant::now(), Arc::clone(self.leases.lock().entry(name.into()).or_default()));
+        let arrived = Instant::now();
+        let slot = Arc::clone(self.leases.lock().entry(name.into()).or_default());
         let timeout = self.store.attachment().default_timeout();
         let mut cached = tokio::time::timeout(timeout, slot.lock()).await.map_err(|_| errors::timeout(name))?;
         if !cached.as_ref().is_some_and(|lease| lease.is_fresh(arrived)) {
@@ -71,7 +72,8 @@ impl Database {
     /// Reads the current definition with the node's own rights.
     pub fn read_definition<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Lease>>> {
         Box::pin(async move {
-            let (requested, name) = (Instant::now(), name.to_owned());
+            let requested = Instant::now();
+            let name = name.to_owned();
             let job = Job::from_fn(vec![rows::definition_key(&name)], Vec::new(), move |txn| {
                 let name = name.clone();
                 Box::pin(async move { read_table(txn, &name).await })
@@ -122,7 +124,8 @@ impl Database {
     /// Overwrites an item whose keys are valid. Without indexes, that normally takes one request and no read.
     pub async fn put(&self, call: &Call, table: &Lease, row: Bytes, item: Item) -> Result<()> {
         if let Some(end) = table.end().filter(|_| table.indexes.is_empty()) {
-            let (value, expiry) = (encode_item(&item).into(), table.expiry(&item, table.snapshot));
+            let value = encode_item(&item).into();
+            let expiry = table.expiry(&item, table.snapshot);
             if self.store.try_put(&call.session, row.clone(), value, expiry, end).await? {
                 return Ok(());
             }

@@ -79,7 +79,8 @@ impl Table {
         index: Option<&Index>,
         values: impl IntoIterator<Item = &'a Value>,
     ) -> Option<Vec<u8>> {
-        let (mut prefix, mut encoded) = (self.prefix(index), Vec::new());
+        let mut prefix = self.prefix(index);
+        let mut encoded = Vec::new();
         let values: Vec<_> = values.into_iter().collect();
         values.iter().try_for_each(|value| value.encode_key(&mut encoded)).ok()?;
         prefix.extend(position(match values[..] {

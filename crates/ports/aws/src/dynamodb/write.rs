@@ -101,7 +101,8 @@ pub(crate) fn check_key_sizes(partition_bytes: usize, sort_bytes: usize) -> crat
 }
 
 fn check_index_key(index: &str, key: &KeyAttribute, value: &Value, is_update: bool) -> crate::Result<()> {
-    let (KeyAttribute { name, type_name }, actual) = (key, value.type_name());
+    let KeyAttribute { name, type_name } = key;
+    let actual = value.type_name();
     if actual != type_name {
         return Err(invalid(format_args!(
             "Type mismatch for Index Key {name} Expected: {type_name} Actual: {actual} IndexName: {index}"

@@ -137,7 +137,8 @@ impl Reader<'_> {
 
     fn number(&mut self) -> Option<Number> {
         let signed = self.integer()?;
-        let (negative, coefficient) = (signed % 2 == 1, signed / 2);
+        let negative = signed % 2 == 1;
+        let coefficient = signed / 2;
         let exponent = match i64::from(u16::try_from(self.integer()?).ok()?) {
             1 => return None,
             odd if odd % 2 == 1 => -(odd / 2),

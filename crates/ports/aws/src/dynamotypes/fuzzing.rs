@@ -26,7 +26,8 @@ pub fn items() -> Vec<Vec<u8>> {
 /// checks that any result is a valid item.
 pub fn expression(bytes: &[u8]) -> bool {
     let Ok(text) = str::from_utf8(bytes) else { return false };
-    let (item, mut placeholders) = (sample(), placeholders());
+    let item = sample();
+    let mut placeholders = placeholders();
     let condition = placeholders.condition(text).inspect(|condition| {
         let matches = condition.matches(&item);
         if let Ok(negation) = placeholders.condition(&format!("NOT ({text})")) {

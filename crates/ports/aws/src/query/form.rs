@@ -46,7 +46,8 @@ pub(crate) struct Form<'a> {
 
 impl<'a> Form<'a> {
     pub fn new(uri: &'a Uri, body: &'a [u8]) -> Result<Self> {
-        let (path, query) = (uri.path(), uri.query().unwrap_or_default().as_bytes());
+        let path = uri.path();
+        let query = uri.query().unwrap_or_default().as_bytes();
         let pairs: Vec<_> = pairs(query).chain(pairs(body)).take(MAX_PARAMETERS + 1).collect();
         if pairs.len() > MAX_PARAMETERS {
             return Err(malformed(&format!("it has more than {MAX_PARAMETERS} parameters")));

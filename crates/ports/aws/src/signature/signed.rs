@@ -37,7 +37,8 @@ impl<'a> Signed<'a> {
             false => Refusal::AuthorizationHeaderMalformed.because(why),
         };
         let required = |name| field(head, name).ok_or_else(|| malformed(&format!("the signature lacks its {name}")));
-        let (credential, headers) = (required("Credential")?, required("SignedHeaders")?);
+        let credential = required("Credential")?;
+        let headers = required("SignedHeaders")?;
         let signature = parse_digest(required("Signature")?.as_bytes());
         let signature = signature.ok_or_else(|| malformed("a signature has 64 hexadecimal digits"))?;
         let time = time(head, is_presigned);
@@ -49,7 +50,8 @@ impl<'a> Signed<'a> {
         });
 
         let (key_id, scope) = credential.split_once('/').unwrap_or_default();
-        let (date, region) = (time.format("%Y%m%d"), scope.split('/').nth(1).unwrap_or_default());
+        let date = time.format("%Y%m%d");
+        let region = scope.split('/').nth(1).unwrap_or_default();
         if scope != format!("{date}/{region}/{service}/aws4_request") {
             return Err(malformed(&format!("the credential must be KEY/{date}/REGION/{service}/aws4_request")));
         }
@@ -58,7 +60,9 @@ impl<'a> Signed<'a> {
             return Err(malformed("the signed headers must be distinct, sorted and in lower case"));
         }
         check_coverage(head, &headers)?;
-        let (key_id, scope, lifetime) = (key_id.to_owned(), scope.to_owned(), lifetime.transpose()?);
+        let key_id = key_id.to_owned();
+        let scope = scope.to_owned();
+        let lifetime = lifetime.transpose()?;
         Ok(Self { head, service, key_id, scope, headers, time, lifetime, signature })
     }
 

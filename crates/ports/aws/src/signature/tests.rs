@@ -40,7 +40,8 @@ fn get() -> String {
 }
 
 fn check(text: &str, age_s: i64) -> Result<ChunkVerifier, Refusal> {
-    let (head, now) = (head(text), UNIX_EPOCH + Duration::from_secs(SIGNED_AT.strict_add_signed(age_s)));
+    let head = head(text);
+    let now = UNIX_EPOCH + Duration::from_secs(SIGNED_AT.strict_add_signed(age_s));
     let payload = payload::declared(&head).unwrap_or(payload::UNSIGNED.into());
     match Signed::parse(&head, S3).and_then(|signed| signed.check_time(now).map(|()| signed)) {
         Ok(signed) => signed.verify(SECRET, &payload).ok_or(SignatureDoesNotMatch),
@@ -80,7 +81,8 @@ fn only_s3_encodes_a_path_once() {
 
 #[test]
 fn a_signature_is_valid_only_in_its_time() {
-    let (skewed, denied) = (Some(RequestTimeTooSkewed), Some(AccessDenied));
+    let skewed = Some(RequestTimeTooSkewed);
+    let denied = Some(AccessDenied);
     assert_eq!([-901, -900, 900, 901].map(|age| check(&get(), age).err()), [skewed, None, None, skewed]);
     assert_eq!([-901, -900, 86_399, 86_400].map(|age| check(PRESIGNED, age).err()), [denied, None, None, denied]);
 }

@@ -15,6 +15,7 @@ pub(crate) fn random<const N: usize>(txn: &mut Txn) -> [u8; N] {
 
 /// Shows random bytes as a version 4 UUID.
 pub(crate) fn uuid(mut id: [u8; 16]) -> String {
-    (id[6], id[8]) = (id[6] & 0x0f | 0x40, id[8] & 0x3f | 0x80);
+    id[6] = id[6] & 0x0f | 0x40;
+    id[8] = id[8] & 0x3f | 0x80;
     [&id[..4], &id[4..6], &id[6..8], &id[8..10], &id[10..]].map(hex::encode).join("-")
 }

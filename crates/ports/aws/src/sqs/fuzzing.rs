@@ -125,9 +125,12 @@ impl Memory {
     }
 
     fn run(&mut self, operation: &'static Operation, body: Map<String, Value>) -> Result<Value> {
-        let (endpoint, region, sender) = ("http://host".into(), "us-east-1".into(), String::new());
+        let endpoint = "http://host".into();
+        let region = "us-east-1".into();
+        let sender = String::new();
         let environment = Environment::new(Echo::default(), self.suspended.clone());
-        let (may_list, may_write) = (Box::new(|_: &Name| true), Box::new(|_: &Name| true));
+        let may_list = Box::new(|_: &Name| true);
+        let may_write = Box::new(|_: &Name| true);
         let request = Request { operation, body, endpoint, region, sender, may_list, may_write, environment };
         let mut progress = Progress::Idle;
         loop {
@@ -153,7 +156,8 @@ impl Memory {
     /// Drives the new and the abandoned tasks until they must wait.
     pub(crate) fn run_tasks(&mut self) {
         for (key, _) in self.rows(Interval::prefix(MOVING)) {
-            let (name, mut last) = (rows::name_of(&key[MOVING.len()..]).expect("a valid name"), None);
+            let name = rows::name_of(&key[MOVING.len()..]).expect("a valid name");
+            let mut last = None;
             while let Some(NextStep { stamp, wait_ms: 0 }) = self.step_task(name.as_str(), last) {
                 last = Some(stamp);
             }
@@ -161,7 +165,8 @@ impl Memory {
     }
 
     fn run_script(&mut self, script: &str) -> Option<bool> {
-        let (mut handle, mut succeeded) = (String::new(), !script.is_empty());
+        let mut handle = String::new();
+        let mut succeeded = !script.is_empty();
         for line in script.lines().take(MAX_LINES) {
             let (operation, body) = line.split_once(' ')?;
             match self.run(operations::find(operation)?, serde_json::from_str(&body.replace('$', &handle)).ok()?) {

@@ -18,7 +18,8 @@ pub(crate) fn key_of(name: &[u8], lease: i64) -> Bytes {
 /// A Range for the oldest key under `name`, which belongs to the lock's holder or the election's leader.
 pub(super) fn oldest(name: &[u8]) -> pb::RangeRequest {
     let [key, range_end] = [b'/', b'/' + 1].map(|last| [name, &[last]].concat().into());
-    let (sort_target, sort_order) = (SortTarget::Create.into(), SortOrder::Ascend.into());
+    let sort_target = SortTarget::Create.into();
+    let sort_order = SortOrder::Ascend.into();
     pb::RangeRequest { key, range_end, sort_target, sort_order, limit: 1, ..Default::default() }
 }
 

@@ -36,7 +36,8 @@ pub(super) async fn lease_or_default(call: &Call, lease: i64) -> Result<i64> {
 pub(super) async fn win(call: &Call, name: Bytes, value: Bytes, lease: i64) -> Result<Option<Winner>> {
     trace::key(&name);
     let lease = lease_or_default(call, lease).await?;
-    let (call, (mut reply, result)) = (call.renewed(), oneshot::channel());
+    let call = call.renewed();
+    let (mut reply, result) = oneshot::channel();
     let (joined, has_joined) = oneshot::channel::<()>();
     // Run in a separate task: the put may commit after the caller has cancelled, and the key must then be deleted.
     tokio::spawn(async move {

@@ -95,7 +95,8 @@ pub(crate) async fn respond(flow: &Arc<Flow>, schema: &'static Schema, reply: Re
         }
         Reply::Stream(responses) => responses,
     };
-    let (flow, first) = (Arc::clone(flow), responses.try_next().await?);
+    let flow = Arc::clone(flow);
+    let first = responses.try_next().await?;
     let frames = stream::iter(first.map(Ok)).chain(responses).map(move |next| {
         let line = next.map_or_else(|error| last_line(&error), |message| text(r#"{"result":"#, message, "}\n"));
         Ok(Frame::data(flow.charge(line, None)))
@@ -109,7 +110,8 @@ pub(crate) fn refuse(flow: &Flow, error: &Error) -> Response<Outbound> {
 }
 
 fn last_line(error: &Error) -> Bytes {
-    let (code, status) = (i32::from(error.code), http_status(error.code));
+    let code = i32::from(error.code);
+    let status = http_status(error.code);
     let older = json!({ "grpc_code": code, "http_code": status.as_u16(), "http_status": status.canonical_reason() });
     format!("{}\n", json!({ "error": describe(error, older) })).into()
 }

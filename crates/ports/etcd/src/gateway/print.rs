@@ -35,7 +35,8 @@ pub(super) fn print(schema: &Schema, mut message: &[u8], out: &mut String) {
 pub(super) fn parts(long: &LongResponse) -> Vec<Part> {
     let mut text = String::new();
     print(long.schema, &long.message[HEADER_BYTES..], &mut text);
-    let (mut pieces, encoded) = (text.split(r#"{"version":""#), |text: &str| Part::Encoded(text.to_owned().into()));
+    let mut pieces = text.split(r#"{"version":""#);
+    let encoded = |text: &str| Part::Encoded(text.to_owned().into());
     let mut parts = Vec::from_iter(pieces.next().map(encoded));
     for piece in pieces {
         let (number, rest) = piece.split_once("\"}").expect("a placeholder has no other field");
@@ -46,7 +47,8 @@ pub(super) fn parts(long: &LongResponse) -> Vec<Part> {
 }
 
 fn list_printer() -> impl FnMut(Vec<pb::KeyValue>) -> Bytes {
-    let (schema, mut separator) = (Schema::named("KeyValue"), "");
+    let schema = Schema::named("KeyValue");
+    let mut separator = "";
     move |kvs| {
         let mut text = String::new();
         for kv in kvs {

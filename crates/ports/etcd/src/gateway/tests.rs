@@ -76,7 +76,8 @@ proptest! {
             Event { r#type, kv: Some(KeyValue { key: key.into(), ..Default::default() }), prev_kv: None }
         });
         let response = WatchResponse { watch_id, canceled, cancel_reason, events: events.collect(), ..Default::default() };
-        let (text, mut splitter) = (printed(&response), Splitter::default());
+        let text = printed(&response);
+        let mut splitter = Splitter::default();
         let end = text.bytes().position(|byte| splitter.end_in(&[byte]).unwrap().is_some());
         prop_assert_eq!(end, Some(text.len() - 1));
         prop_assert_eq!(read("WatchResponse", &text), Ok(response));

@@ -43,7 +43,8 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
         let op = AtomicOp { max_value_bytes: limits.value_bytes as u64, ..replace(put, None, call.store.revisions) };
         Mutation { key: stored_key(&put.key), update: TxnUpdate::Atomic(Box::new(op)) }
     };
-    let (mutations, reads): (Vec<_>, _) = (puts.into_iter().map(mutation).collect(), ReadSet::default());
+    let mutations: Vec<_> = puts.into_iter().map(mutation).collect();
+    let reads: _ = ReadSet::default();
     // An atomic operation is slightly larger than a plain put, so a Txn that is too large here may still fit the
     // general path.
     if limits.check_txn(&mutations, &reads).is_err() {
@@ -91,7 +92,8 @@ fn operation(request: &pb::TxnRequest, revisions: Revisions) -> Option<AtomicOp>
 }
 
 fn replace(put: &pb::PutRequest, version: Option<Timestamp>, revisions: Revisions) -> AtomicOp {
-    let (header, returns_previous) = (envelope(revisions, put.lease), put.prev_kv);
+    let header = envelope(revisions, put.lease);
+    let returns_previous = put.prev_kv;
     let replace = Replace { header, version, returns_previous, requires_absence: false };
     AtomicOp::new(Change::Replace(replace), put.value.clone())
 }
@@ -108,6 +110,8 @@ fn required_version(compare: &pb::Compare, revisions: Revisions) -> Option<Times
 pub(super) fn envelope(Revisions { base, origin, step, .. }: Revisions, lease: i64) -> Vec<Rule> {
     let format = Rule::Constant(Envelope::FORMAT.into());
     let create_revision = Rule::Created { base: base.cast_unsigned(), origin: origin.raw(), step };
-    let (mod_revision, version, lease) = (Rule::Constant(0), Rule::Counter, Rule::Constant(lease.cast_unsigned()));
+    let mod_revision = Rule::Constant(0);
+    let version = Rule::Counter;
+    let lease = Rule::Constant(lease.cast_unsigned());
     vec![format, create_revision, mod_revision, version, lease]
 }

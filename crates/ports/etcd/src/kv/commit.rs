@@ -65,7 +65,8 @@ pub(super) async fn evaluate<'a>(
     let mut loader = Loader { view, rows: Rows::new(), points: BTreeSet::new(), reads: ReadSet::default() };
     loader.load(access.compared.clone(), values, usize::MAX).await?;
     let path = Path::choose(request, &loader.rows);
-    let (named, mut open) = (BTreeSet::from_iter(path.leases()), Vec::new());
+    let named = BTreeSet::from_iter(path.leases());
+    let mut open = Vec::new();
     let keys: Vec<_> = named.iter().copied().map(lease_key).collect();
     let written = loader.load(path.written().collect(), Values::Omitted, max_rows);
     let ((), leases) = tokio::try_join!(written, view.get_many(&keys))?;
@@ -109,7 +110,8 @@ struct Loader<'a> {
 impl Loader<'_> {
     /// Reads `wanted` and adds it to the read set. `values` and `max_rows` apply to its ranges.
     async fn load(&mut self, wanted: Vec<Interval>, values: Values, max_rows: usize) -> Result<()> {
-        let (call, mut points) = (self.view.call, Vec::<Bytes>::new());
+        let call = self.view.call;
+        let mut points = Vec::<Bytes>::new();
         for keys in wanted {
             if keys != Interval::point(keys.start().clone()) {
                 self.load_range(keys, values, max_rows).await?;
@@ -128,7 +130,9 @@ impl Loader<'_> {
     }
 
     async fn load_range(&mut self, keys: Interval, values: Values, max_rows: usize) -> Result<()> {
-        let (mut scan, mut start, mut count) = (Scan::new(self.view, &keys, values), keys.start().clone(), 0);
+        let mut scan = Scan::new(self.view, &keys, values);
+        let mut start = keys.start().clone();
+        let mut count = 0;
         while let Some(page) = scan.next(self.view.call).await? {
             if count + page.len() > max_rows {
                 let message = format!(

@@ -53,7 +53,8 @@ impl Deferred {
 }
 
 async fn get_page(call: &Call, at: Timestamp, remaining: &mut Vec<(Bytes, usize)>) -> Result<Vec<ScannedRow>> {
-    let (mut keys, mut total) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut total = 0;
     for (key, bytes) in remaining.iter().rev() {
         keys.push(key.clone());
         total += bytes;

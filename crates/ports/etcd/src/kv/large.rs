@@ -45,9 +45,12 @@ async fn commit<'a>(
     request: &'a pb::TxnRequest,
     access: &Access,
 ) -> Result<(Plan<'a>, Timestamp)> {
-    let (keyspace, node, mut conflicts) = (call.store.attachment.id(), call.store.attachment.background(), 0);
+    let keyspace = call.store.attachment.id();
+    let node = call.store.attachment.background();
+    let mut conflicts = 0;
     loop {
-        let (id, run) = (TxnId(rand::random()), call.for_update().with_own_memory(large.memory_bytes()));
+        let id = TxnId(rand::random());
+        let run = call.for_update().with_own_memory(large.memory_bytes());
         let reservation = Reservation::new(id, access.writes.clone(), Duration::MAX);
         // A reservation only makes conflicts less likely, so its failure can be ignored.
         let _ = node.reserve_ranges(keyspace, reservation.clone(), None).await;

@@ -68,9 +68,11 @@ pub(super) async fn put(
     key: &Bytes,
     put: &pb::PutRequest,
 ) -> Result<Option<pb::TxnResponse>> {
-    let (store, limits) = (&call.store, call.store.attachment.limits());
+    let store = &call.store;
+    let limits = call.store.attachment.limits();
     let Some(open_at) = store.open_leases.get(put.lease) else { return Ok(None) };
-    let (header, requires_absence) = (atomic::envelope(store.revisions, put.lease), !request.compare.is_empty());
+    let header = atomic::envelope(store.revisions, put.lease);
+    let requires_absence = !request.compare.is_empty();
     let change = Change::Replace(Replace { header, requires_absence, ..Default::default() });
     let op = AtomicOp { max_value_bytes: limits.value_bytes as u64, ..AtomicOp::new(change, put.value.clone()) };
     let mutations = vec![

@@ -26,7 +26,8 @@ pub(super) async fn commit<'a>(
         call.hold(current.as_ref().map_or(0, |version| version.value.len()))?;
         let old = current.map(|version| call.store.key_value(key, version)).transpose()?;
         let Some((plan, update)) = plan(request, key, old) else { break };
-        let (deletes, kind) = (update == Update::Delete, WriteKind::CompareAndSet { key: key.clone(), expect, update });
+        let deletes = update == Update::Delete;
+        let kind = WriteKind::CompareAndSet { key: key.clone(), expect, update };
         current = match call.execute(Request::Write { kind, options: Default::default() }).await {
             Ok(Answer::Written(Outcome::Written { commit_ts })) => return Ok(Some((plan, call.at(commit_ts)))),
             Ok(Answer::Written(Outcome::CompareFailed { current })) => current,

@@ -68,7 +68,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_waits_only_for_its_own_key_and_leaves_nothing_behind() {
-        let (queues, a, b) = (KeyQueues::default(), "a".into(), "b".into());
+        let queues = KeyQueues::default();
+        let a = "a".into();
+        let b = "b".into();
         let first = queues.wait(&a, Instant::now()).await.unwrap();
         assert_eq!(queues.wait(&a, Instant::now()).await.err(), Some(Error::TIMED_OUT));
         assert!(queues.wait(&b, Instant::now()).await.is_ok());

@@ -57,7 +57,9 @@ async fn whole(
     changes: &[Row<'_>],
 ) -> Result<pb::RangeResponse> {
     let values = if request.sort_target() == SortTarget::Value { Values::Whole } else { Values::Sizes };
-    let (call, mut scan, mut selection) = (view.call, Scan::new(view, keys, values), Selection::new(request));
+    let call = view.call;
+    let mut scan = Scan::new(view, keys, values);
+    let mut selection = Selection::new(request);
     let is_stored = |row: &ScannedRow| changes.binary_search_by_key(&&stored_key(&row.kv.key), |(key, _)| key).is_err();
     while let Some(rows) = scan.next(call).await? {
         call.hold(rows.into_iter().filter(is_stored).map(|row| selection.add(row)).sum())?;
@@ -84,7 +86,8 @@ async fn whole(
 
 /// Reads rows up to the limit, and only counts the others.
 async fn page(view: View<'_>, request: &pb::RangeRequest, keys: &Interval) -> Result<pb::RangeResponse> {
-    let (counts, reverse) = (&view.call.store.counts, request.sort_order() == SortOrder::Descend);
+    let counts = &view.call.store.counts;
+    let reverse = request.sort_order() == SortOrder::Descend;
     let values = if request.keys_only { Values::Omitted } else { Values::Whole };
     let scan = Scan::new(view, keys, values).limited(reverse, request.limit.max(0).cast_unsigned());
     let Listed { kvs, read, stopped_at } = match list(view, scan.clone()).await? {
@@ -116,7 +119,8 @@ struct Listed {
 
 /// Reads the scan's rows into memory. Returns `None` if they do not fit and must be deferred.
 async fn list(view: View<'_>, mut scan: Scan) -> Result<Option<Listed>> {
-    let (mut kvs, mut kept_bytes) = (Vec::new(), 0);
+    let mut kvs = Vec::new();
+    let mut kept_bytes = 0;
     while let Some(rows) = scan.next(view.call).await? {
         let bytes = rows.iter().map(ScannedRow::memory_bytes).sum();
         if bytes > 0 && !view.call.keep(bytes)? {
@@ -132,7 +136,10 @@ async fn list(view: View<'_>, mut scan: Scan) -> Result<Option<Listed>> {
 
 /// Measures the scan's rows without reading their values, and returns a placeholder for them.
 async fn defer(view: View<'_>, scan: Scan) -> Result<Listed> {
-    let (mut sizing, mut read, mut bytes, mut last) = (scan.clone(), 0, 0, None);
+    let mut sizing = scan.clone();
+    let mut read = 0;
+    let mut bytes = 0;
+    let mut last = None;
     if scan.values == Values::Whole {
         sizing.values = Values::Sizes;
     }

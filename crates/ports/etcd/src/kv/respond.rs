@@ -33,7 +33,9 @@ pub(super) async fn respond((plan, view): Applied<'_>) -> Result<pb::TxnResponse
 }
 
 async fn replay(Plan { path, rows, past, .. }: Plan<'_>, before: View<'_>, revision: i64) -> Result<pb::TxnResponse> {
-    let (mut state, mut past, mut responses) = (State::new(&rows, revision), past.into_iter(), Vec::new());
+    let mut state = State::new(&rows, revision);
+    let mut past = past.into_iter();
+    let mut responses = Vec::new();
     let header = |state: &State<'_>| {
         let revision = if state.changes.is_empty() { before.revision() } else { revision };
         Some(pb::ResponseHeader { revision, ..Default::default() })
@@ -45,7 +47,8 @@ async fn replay(Plan { path, rows, past, .. }: Plan<'_>, before: View<'_>, revis
                 Response::ResponsePut(pb::PutResponse { header: header(&state), prev_kv })
             }
             Operation::Delete(delete) => {
-                let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+                let key = delete.key.clone();
+                let range_end = delete.range_end.clone();
                 let range = pb::RangeRequest { key, range_end, ..Default::default() };
                 let prev_kvs =
                     if delete.prev_kv { Box::pin(read(before, &state, &range)).await?.kvs } else { Vec::new() };

@@ -66,7 +66,8 @@ impl Scan {
 
     /// Reads only `rows` rows (zero for all) from one end.
     pub fn limited(mut self, reverse: bool, rows: u64) -> Self {
-        (self.request.reverse, self.request.limits) = (reverse, ScanLimits { rows, bytes: 0 });
+        self.request.reverse = reverse;
+        self.request.limits = ScanLimits { rows, bytes: 0 };
         self
     }
 

@@ -24,7 +24,8 @@ impl<'a> Selection<'a> {
     /// Adds a row; rows may come in any order. Returns the growth of the selection's peak memory, in bytes, for the
     /// caller to charge.
     pub fn add(&mut self, row: ScannedRow) -> usize {
-        let (request, kv) = (self.request, &row.kv);
+        let request = self.request;
+        let kv = &row.kv;
         self.response.count += 1;
         let is_within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
         if request.count_only
@@ -48,14 +49,19 @@ impl<'a> Selection<'a> {
     pub fn finish(mut self) -> (pb::RangeResponse, Vec<ScannedRow>) {
         self.truncate();
         if self.request.keys_only {
-            self.rows.iter_mut().for_each(|row| (row.kv.value, row.unread_bytes) = (Bytes::new(), 0));
+            self.rows.iter_mut().for_each(|row| {
+                row.kv.value = Bytes::new();
+                row.unread_bytes = 0;
+            });
         }
         (self.response, self.rows)
     }
 
     /// Sorts, with ties in ascending key order, and keeps the first rows.
     fn truncate(&mut self) {
-        let (target, order, rows) = (self.request.sort_target(), self.request.sort_order(), &mut self.rows);
+        let target = self.request.sort_target();
+        let order = self.request.sort_order();
+        let rows = &mut self.rows;
         rows.sort_unstable_by(|ScannedRow { kv: a, .. }, ScannedRow { kv: b, .. }| {
             let ascending = match target {
                 SortTarget::Key => a.key.cmp(&b.key),

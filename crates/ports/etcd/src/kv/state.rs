@@ -83,7 +83,8 @@ pub(super) fn mutations(path: &Path<'_>, before: &Rows, open_leases: &[i64]) -> 
             }
         }
     }
-    let (mut mutations, put) = (Vec::new(), |value| Update::Put { value, ttl_ms: None });
+    let mut mutations = Vec::new();
+    let put = |value| Update::Put { value, ttl_ms: None };
     for (key, new) in &state.changes {
         let old = before.get(key).and_then(Option::as_ref);
         let update = new.as_ref().map(|new| put(Envelope::of(new).encode())).or(old.map(|_| Update::Delete));

@@ -76,7 +76,8 @@ fn a_put_keeps_the_creation_and_moves_the_index_and_an_absent_key_is_not_deleted
     };
     let rows = Rows::from([("a".into(), Some(old.clone())), ("b".into(), None)]);
     let request = if_absent("a", vec![], vec![put("a", 8), delete("b", "")]);
-    let (path, value) = (Path::choose(&request, &rows), |value| Update::Put { value, ttl_ms: None });
+    let path = Path::choose(&request, &rows);
+    let value = |value| Update::Put { value, ttl_ms: None };
     let new = Envelope::of(&pb::KeyValue { mod_revision: 0, version: 3, lease: 8, ..old }).encode();
     assert_eq!(
         mutations(&path, &rows, &[8]).unwrap(),
@@ -87,8 +88,8 @@ fn a_put_keeps_the_creation_and_moves_the_index_and_an_absent_key_is_not_deleted
 
 #[test]
 fn a_sorted_range_counts_all_rows_but_keeps_only_twice_its_limit() {
-    let (sort_target, row) =
-        (SortTarget::Mod.into(), |mod_revision| pb::KeyValue { mod_revision, ..Default::default() });
+    let sort_target = SortTarget::Mod.into();
+    let row = |mod_revision| pb::KeyValue { mod_revision, ..Default::default() };
     let request = pb::RangeRequest { limit: 2, sort_target, min_mod_revision: 10, ..Default::default() };
     let mut selection = Selection::new(&request);
     let grown: usize = (0..101).map(|index| selection.add(row(index * 37 % 101).into())).sum();
@@ -112,7 +113,8 @@ fn a_row_has_the_same_size_without_its_value() {
 
 #[test]
 fn a_count_serves_only_its_own_revision_and_range() {
-    let (counts, at) = (CountCache::default(), Timestamp::from_raw);
+    let counts = CountCache::default();
+    let at = Timestamp::from_raw;
     counts.insert(at(512), &Interval::prefix("a"), 7);
     assert_eq!([0, 512, 1_024].map(|raw| counts.get(at(raw), &Interval::prefix("a"))), [None, Some(7), None]);
     assert_eq!(counts.get(at(512), &Interval::point("a")), None);

@@ -183,7 +183,8 @@ mod tests {
 
     #[test]
     fn the_periods_are_bounded_and_no_deadline_gets_earlier() {
-        let (mut clock, mut leases) = (Clock::default(), Vec::new());
+        let mut clock = Clock::default();
+        let mut leases = Vec::new();
         for step in 1..200 {
             let ts = step << 26;
             leases.push((Renewal { at: Timestamp::from_raw(ts), ttl_ms: 86_400_000 }, None));

@@ -14,7 +14,8 @@ pub(crate) async fn time_to_live(
     call: &Call,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse> {
-    let (id, view) = (request.id, call.now().await?);
+    let id = request.id;
+    let view = call.now().await?;
     let Some(row) = view.get(renewal_key(id)).await? else {
         finish_revocation(call, id).await?;
         return Ok(pb::LeaseTimeToLiveResponse { header: call.header().await?, id, ttl: -1, ..Default::default() });
@@ -35,7 +36,9 @@ pub(crate) async fn time_to_live(
 
 /// Lists the leases in the order of their expiry, as etcd does. A closed lease counts until its keys are deleted.
 pub(crate) async fn leases(call: &Call, _: pb::LeaseLeasesRequest) -> Result<pb::LeaseLeasesResponse> {
-    let (view, lease_rows, mut found) = (call.now().await?, lease_range(), Vec::new());
+    let view = call.now().await?;
+    let lease_rows = lease_range();
+    let mut found = Vec::new();
     view.scan(&lease_rows.hull(&renewal_range()), 0, |rows| {
         for row in rows {
             let Some(id) = lease_id(&row.key) else { continue };

@@ -59,7 +59,10 @@ impl Driver {
         {
             match next {
                 Some(Ok(request)) => self.queue.push(request.id),
-                end => (self.requests, self.failure) = (None, end.and_then(Result::err)),
+                end => {
+                    self.requests = None;
+                    self.failure = end.and_then(Result::err);
+                }
             }
         }
         loop {
@@ -82,7 +85,8 @@ impl Driver {
             if charge.is_none() && !self.running.is_empty() {
                 return;
             }
-            let (call, (id, slot)) = (self.call.renewed(), self.queue.start().expect("a renewal is waiting"));
+            let call = self.call.renewed();
+            let (id, slot) = self.queue.start().expect("a renewal is waiting");
             self.running.spawn(async move {
                 let _charge = charge;
                 (slot, traced(&call, id).await)

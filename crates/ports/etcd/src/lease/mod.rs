@@ -71,7 +71,8 @@ async fn read_lease(view: View<'_>, id: i64) -> Result<Option<Lease>> {
 /// unresponsive leader until its deadline, while TTLs keep running under the new leader.
 async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>) -> Result<Option<Timestamp>> {
     let update = value.map_or(Update::Delete, |value| Update::Put { value, ttl_ms: None });
-    let (call, kind) = (call.finishing(), WriteKind::CompareAndSet { key: key.clone(), expect, update });
+    let call = call.finishing();
+    let kind = WriteKind::CompareAndSet { key: key.clone(), expect, update };
     let write = || Box::pin(call.execute(Request::Write { kind: kind.clone(), options: Default::default() }));
     let resend = async {
         tokio::time::sleep(RESEND_AFTER).await;

@@ -58,7 +58,8 @@ impl Pace {
         }
         // Heartbeats that are observed in the same millisecond count as one.
         if elapsed_ms > 0 {
-            (self.heartbeat_ms, self.interval_ms) = (now_ms, elapsed_ms);
+            self.heartbeat_ms = now_ms;
+            self.interval_ms = elapsed_ms;
         }
         elapsed_ms > STALL_MS
     }

@@ -72,7 +72,9 @@ impl ObservedClock {
 /// Waits until this node may become the reaper: the clock row is absent, has stopped changing, or already names this
 /// node.
 async fn stand_by(store: &Arc<Store>, id: u64) -> Result<ObservedClock> {
-    let (mut seen, mut polls, mut first) = (ObservedClock::now(None), 0, None);
+    let mut seen = ObservedClock::now(None);
+    let mut polls = 0;
+    let mut first = None;
     while let Some(row) = Call::background(store).reader().get(CLOCK_KEY.into()).await? {
         let version = Some(row.commit_ts);
         (seen, polls) = if seen.version == version { (seen, polls + 1) } else { (ObservedClock::now(version), 0) };
@@ -92,7 +94,8 @@ async fn run(store: &Arc<Store>, id: u64, seen: ObservedClock, metrics: &Metrics
     let Some((mut reaper, mut updates)) = load(&bulk_call(store), id, seen).await? else { return Ok(()) };
     let mut ticks = interval(Duration::from_millis(HEARTBEAT_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut heartbeats, mut tasks) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut heartbeats = FuturesUnordered::new();
+    let mut tasks = FuturesUnordered::new();
     let mut gauges = Gauges::new(metrics);
     while !reaper.is_deposed() {
         while tasks.len() < CONCURRENT_TASKS
@@ -135,7 +138,8 @@ async fn load(call: &Call, id: u64, seen: ObservedClock) -> Result<Option<(Reape
     if clock.as_ref().map(|row| row.commit_ts) != seen.version {
         return Ok(None);
     }
-    let (mut reaper, keys) = (Reaper::new(id, clock.as_ref()), lease_range().hull(&renewal_range()));
+    let mut reaper = Reaper::new(id, clock.as_ref());
+    let keys = lease_range().hull(&renewal_range());
     debug_assert!(keys.contains(CLOCK_KEY));
     view.scan(&keys, 0, |rows| {
         rows.into_iter().for_each(|row| observe(&mut reaper, &row.key, Some(row.version), seen.elapsed_ms()));
@@ -143,7 +147,8 @@ async fn load(call: &Call, id: u64, seen: ObservedClock) -> Result<Option<(Reape
     })
     .await?;
     let mut request = WatchRequest::range(keys);
-    (request.keyspace, request.after) = (call.store.attachment.id(), Some(view.at));
+    request.keyspace = call.store.attachment.id();
+    request.after = Some(view.at);
     Ok(Some((reaper, call.session.open_watch(request, call.timeout()).await?)))
 }
 

@@ -38,11 +38,13 @@ pub(super) async fn repair(store: &Arc<Store>) {
 
 /// Repairs one page of `keys`, and returns the range that remains.
 async fn repair_page(store: &Arc<Store>, keys: &Interval) -> Result<Option<Interval>> {
-    let (call, done) = (Call::background(store), row::encode_mark(store.revisions.floor));
+    let call = Call::background(store);
+    let done = row::encode_mark(store.revisions.floor);
     if call.reader().get(REPAIR_KEY.into()).await?.is_some_and(|found| found.value == done) {
         return Ok(None);
     }
-    let (mut subjects, mut next) = (Vec::new(), Vec::new());
+    let mut subjects = Vec::new();
+    let mut next = Vec::new();
     let scan = call.now().await?.scan(keys, PAGE_ROWS, |rows| {
         for row in rows {
             next = [&row.key[..], &[0]].concat();

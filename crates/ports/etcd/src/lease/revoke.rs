@@ -66,7 +66,8 @@ async fn begin(call: &Call, id: i64, renewed: Option<Timestamp>) -> Result<(Step
 }
 
 async fn try_begin(call: &Call, id: i64, renewed: Option<Timestamp>, close_after: u32) -> Result<(Step, Timestamp)> {
-    let (runs, is_client) = (&AtomicU32::new(0), renewed.is_none());
+    let runs = &AtomicU32::new(0);
+    let is_client = renewed.is_none();
     let step = call.transact(|txn, view| async move {
         txn.add_read_key(&lease_key(id));
         if renewed.is_some() && txn.version(&renewal_key(id)).await?.map(|row| row.commit_ts) != renewed {
@@ -146,7 +147,8 @@ impl Batch {
         let &Limits { txn_mutations, txn_reads, batch_bytes, .. } = view.call.store.attachment.limits();
         // The lease and each of its keys take two deletes and one read.
         let max_keys = (txn_mutations / 2).min(txn_reads).saturating_sub(1).max(1);
-        let (mut batch, mut bytes) = (Self { id, keys: Vec::new(), is_last: true }, RESERVED_BYTES);
+        let mut batch = Self { id, keys: Vec::new(), is_last: true };
+        let mut bytes = RESERVED_BYTES;
         view.scan(&index_range(id), max_keys as u64 + 1, |rows| {
             for row in rows {
                 bytes += 3 * (row.key.len() + Marker::OVERHEAD_BYTES);
@@ -164,7 +166,8 @@ impl Batch {
 
     /// Deletes the keys and their index rows, and the lease row with the last batch.
     async fn delete(&self, txn: &Transaction, view: View<'_>) -> Result<()> {
-        let (mut rest, mut count) = (&self.keys[..], READ_KEYS);
+        let mut rest = &self.keys[..];
+        let mut count = READ_KEYS;
         while !rest.is_empty() {
             let keys = &rest[..count.min(rest.len())];
             // The values are charged to a call that ends with this iteration.

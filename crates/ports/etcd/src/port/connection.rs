@@ -30,7 +30,8 @@ pub(super) struct Connection {
 }
 
 pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: drover_front::Connection) {
-    let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
+    let flow = Flow::new(&slot, &server.http);
+    let slot = Arc::new(slot);
     let serving = pin!(async {
         let opening = tokio::time::timeout(server.http.handshake_timeout, handshake(&server, socket));
         let Some(opened) = server.listener.stopping().run_until_cancelled(opening).await else { return Ok(()) };
@@ -62,7 +63,8 @@ impl Service for Router {
         if is_grpc && let Some(refusal) = protocol_refusal(&request, |cause| grpc::status(malformed(cause))) {
             return std::future::ready(refusal).boxed();
         }
-        let (connection, (head, body)) = (Arc::clone(&self.0), request.into_parts());
+        let connection = Arc::clone(&self.0);
+        let (head, body) = request.into_parts();
         let body = Inbound::new(Arc::clone(&connection.flow), body);
         let flow = &self.0.flow;
         if is_grpc {

@@ -196,9 +196,12 @@ impl RequestHead<'_> {
 
     /// Completes with an error when a stream or a blocking call must end. Clients resume a stream after `Unavailable`.
     fn interrupted(&self, call: &Call, on_outage: OnOutage) -> BoxFuture<'static, Error> {
-        let (node, stopping) = (Arc::clone(self.node), self.connection.server.listener.stopping().child_token());
-        let (store, caller) = (Arc::clone(&call.store), call.session.caller().clone());
-        let (requires_leader, timeout) = (self.requires_leader(), self.timeout);
+        let node = Arc::clone(self.node);
+        let stopping = self.connection.server.listener.stopping().child_token();
+        let store = Arc::clone(&call.store);
+        let caller = call.session.caller().clone();
+        let requires_leader = self.requires_leader();
+        let timeout = self.timeout;
         let revoked = async move {
             loop {
                 let error = Error::from(caller.until_revoked(Operation::AUTHENTICATED).await);

@@ -36,7 +36,8 @@ pub(super) fn respond(flow: &Arc<Flow>, reply: Result<Reply>) -> Response<Outbou
 /// Joins small messages that are ready into one HTTP/2 frame. A client that is built on the `h2` crate closes its
 /// connection at about 11,000 unread small frames, which the responses to a burst would exceed.
 fn joined(messages: Responses<Bytes>) -> impl Stream<Item = Result<Bytes>> {
-    let (mut messages, mut failure) = (messages.fuse(), None);
+    let mut messages = messages.fuse();
+    let mut failure = None;
     stream::poll_fn(move |cx| {
         if let Some(error) = failure.take() {
             return Poll::Ready(Some(Err(error)));

@@ -87,7 +87,8 @@ impl Server {
         metrics: Arc<Metrics>,
         stop: &CancellationToken,
     ) -> Arc<Self> {
-        let (mut grpc, mut gateway) = (HashMap::new(), HashMap::new());
+        let mut grpc = HashMap::new();
+        let mut gateway = HashMap::new();
         for row in METHODS {
             let route = row.method().map(|method| {
                 let (request, response) = method.schemas();

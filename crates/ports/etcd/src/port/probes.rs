@@ -31,11 +31,12 @@ fn health(server: &Server) -> Result<()> {
 pub(super) fn http(connection: &Connection, head: &Parts) -> Option<Response<Outbound>> {
     let has = |wanted| head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == wanted));
     // kubeadm's liveness probe excludes both a lost quorum and a full disk, so that neither restarts anything.
-    let (node, is_local) =
-        (connection.server.node().ok(), has("serializable=true") || has("exclude=linearizable_read"));
+    let node = connection.server.node().ok();
+    let is_local = has("serializable=true") || has("exclude=linearizable_read");
     let health = if is_local { Ok(()) } else { health(&connection.server) };
     let has_alarm = || !has("exclude=NOSPACE") && node.is_some_and(|node| !node.stores.full_nodes().is_empty());
-    let (ok, unavailable) = (StatusCode::OK, StatusCode::SERVICE_UNAVAILABLE);
+    let ok = StatusCode::OK;
+    let unavailable = StatusCode::SERVICE_UNAVAILABLE;
     // etcd also serves each check under its own path. Drover never reports a learner or the alarm `CORRUPT`, so those
     // checks always pass.
     let path = match head.uri.path() {

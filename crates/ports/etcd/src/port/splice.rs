@@ -28,8 +28,11 @@ struct Splicer<'a> {
 
 impl Splicer<'_> {
     fn message(&self, schema: &Schema, whole: &[u8]) -> Spliced {
-        let (mut rest, mut parts, mut length) = (whole, Vec::new(), whole.len());
-        let (mut copied, mut start) = (0, 0);
+        let mut rest = whole;
+        let mut parts = Vec::new();
+        let mut length = whole.len();
+        let mut copied = 0;
+        let mut start = 0;
         let unchanged = |bytes: &[u8]| (!bytes.is_empty()).then(|| Part::Encoded(self.long.message.slice_ref(bytes)));
         while let Some((number, value)) = next_field(&mut rest).expect("prost encoded the message") {
             let end = whole.len() - rest.len();
@@ -38,7 +41,8 @@ impl Splicer<'_> {
                 && let Some((replacement, bytes)) = self.field(number, nested.get(), bytes)
             {
                 parts.extend(unchanged(&whole[copied..start]).into_iter().chain(replacement));
-                (copied, length) = (end, length + bytes - (end - start));
+                copied = end;
+                length = length + bytes - (end - start);
             }
             start = end;
         }
@@ -52,7 +56,8 @@ impl Splicer<'_> {
             let rows = Part::Rows(index, Box::new(move |kvs| encode_list(number, &kvs)));
             return Some((vec![rows], self.long.deferred[index].bytes));
         }
-        let ((mut parts, length), mut header) = (self.message(schema, value)?, Vec::new());
+        let (mut parts, length) = self.message(schema, value)?;
+        let mut header = Vec::new();
         encode_key(number, WireType::LengthDelimited, &mut header);
         encode_varint(length as u64, &mut header);
         let total = header.len() + length;

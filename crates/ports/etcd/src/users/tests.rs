@@ -27,7 +27,8 @@ fn a_range_is_granted_only_if_it_is_a_prefix_and_is_listed_as_it_was_sent() {
         [b"\0", b"\0", b""],
     ];
     for [key, end, prefix] in prefixes {
-        let (request, grant) = (reading("r", key, end), Grant::ReadIn("k8s".into(), prefix.into()));
+        let request = reading("r", key, end);
+        let grant = Grant::ReadIn("k8s".into(), prefix.into());
         let command = AccessCommand::Role("r".into(), Edit::Add([grant.clone()].into()));
         assert_eq!(directory([]).role_grant(&request), Ok(vec![command]));
         let listed = directory([grant, Grant::WriteIn("other".into(), prefix.into()), Grant::Write(prefix.into())])

@@ -75,7 +75,8 @@ impl Driver {
 
     async fn input(&mut self) -> Result<Input> {
         loop {
-            let (timer, resume_at) = (self.watches.timer(), self.native.resume_at);
+            let timer = self.watches.timer();
+            let resume_at = self.native.resume_at;
             tokio::select! {
                 update = self.native.updates.next() => {
                     let (update, charge) = match update.ok_or(Error::STOPPED)?.map_err(Error::from) {

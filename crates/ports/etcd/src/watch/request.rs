@@ -26,7 +26,8 @@ pub(super) async fn prepare(call: Call, request: RequestUnion) -> Result<Input> 
 }
 
 async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input> {
-    let (revision, start) = (now.revision(), request.start_revision);
+    let revision = now.revision();
+    let start = request.start_revision;
     if start < 0 {
         return Err(Error::COMPACTED);
     }
@@ -61,7 +62,8 @@ async fn create(now: View<'_>, request: pb::WatchCreateRequest) -> Result<Input>
 /// Returns `None` if the history is needed. That includes an absent key, whose tombstone may have been garbage
 /// collected.
 async fn unchanged(now: View<'_>, keys: &Interval, request: &pb::WatchCreateRequest) -> Result<Option<Vec<pb::Event>>> {
-    let (store, start) = (&now.call.store, request.start_revision);
+    let store = &now.call.store;
+    let start = request.start_revision;
     if !request.range_end.is_empty() || !(1..=now.revision()).contains(&start) {
         return Ok(None);
     }

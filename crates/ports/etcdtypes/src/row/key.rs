@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_range_contains_exactly_its_user_keys_and_no_internal_row() {
-        let (keys, internal) = (keys(), [MARK_KEY.into(), lease_key(-1), renewal_key(0), index_key(1, b"k")]);
+        let keys = keys();
+        let internal = [MARK_KEY.into(), lease_key(-1), renewal_key(0), index_key(1, b"k")];
         for start in &keys {
             assert_eq!(user_key(&stored_key(start)).as_ref(), Some(start));
             for end in &keys {

@@ -21,7 +21,8 @@ pub(crate) struct Cost {
 
 impl Cost {
     pub fn add_job(&mut self, index: usize, (run, reads): (Duration, Duration)) {
-        (self.run, self.reads) = (self.run + run, self.reads + reads);
+        self.run += run;
+        self.reads += reads;
         self.longest = self.longest.max((run + reads, index));
     }
 

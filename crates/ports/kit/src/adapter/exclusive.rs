@@ -68,10 +68,12 @@ struct Exclusive {
 impl Exclusive {
     async fn drive(mut self) -> Result<bool> {
         let Some(first) = self.stores.first() else { return Ok(true) };
-        let (arrived, mut conflicts) = (Instant::now(), 0);
+        let arrived = Instant::now();
+        let mut conflicts = 0;
         let large = Arc::new(pause::retry(|| first.attachment().large()).await?);
         loop {
-            let (id, started) = (TxnId(rand::random()), Instant::now());
+            let id = TxnId(rand::random());
+            let started = Instant::now();
             let renewals = self.reserve(id).await;
             let result = large.run(None, Box::pin(self.run(id, &large))).await;
             drop(renewals);
@@ -103,7 +105,8 @@ impl Exclusive {
     /// the keyspaces, so each reservation uses its own auxiliary id. A transaction and its auxiliary ids pass each
     /// other's reservations, so none of these blocks the transaction.
     fn reservations(&self, id: TxnId) -> Vec<(&Arc<Store>, Reservation)> {
-        let (mut all, range) = (Vec::new(), &self.range);
+        let mut all = Vec::new();
+        let range = &self.range;
         for (number, store) in (0..).zip(&self.stores) {
             all.push((store, Reservation::new(auxiliary_id(id, number), vec![range.clone()], Duration::MAX)));
         }
@@ -113,7 +116,8 @@ impl Exclusive {
     /// Reserves the range in one store after the other. Until the result is dropped, renews the reservations and the
     /// notices that keep the delayed commands from timing out.
     async fn reserve(&self, id: TxnId) -> JoinSet<()> {
-        let (mut renewals, mut is_granted) = (JoinSet::new(), true);
+        let mut renewals = JoinSet::new();
+        let mut is_granted = true;
         for (store, reservation) in self.reservations(id) {
             // After one failure, as in an outage, skip the remaining stores. Their renewal tasks reserve them later.
             is_granted = is_granted && reserve(store, reservation.clone(), None).await;
@@ -139,7 +143,8 @@ impl Exclusive {
                 tracing::debug!(%error, "failed to rewrite expiries; the next run may conflict");
             }
         }
-        let (started, at) = (Instant::now(), self.stores[0].background.next_timestamp(None).await?);
+        let started = Instant::now();
+        let at = self.stores[0].background.next_timestamp(None).await?;
         let mut parts: Vec<Txn> = Vec::new();
         for store in &self.stores {
             let mut txn = Txn::begin_part(store, id, at, large);
@@ -165,7 +170,8 @@ impl Exclusive {
     async fn commit(&self, id: TxnId, large: &Large, parts: &mut [Txn]) -> Result<()> {
         let mut requests = Vec::new();
         for (store, txn) in self.stores.iter().zip(parts) {
-            let ((mutations, reads), start_ts) = (txn.take_changes()?, txn.now());
+            let (mutations, reads) = txn.take_changes()?;
+            let start_ts = txn.now();
             requests.push((
                 store,
                 CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None },

@@ -155,7 +155,8 @@ impl<T: Send + Sync + 'static> Call for TypedCall<T> {
 
 impl ErasedJob {
     pub fn new<T: Send + Sync + 'static>(job: Job<T>) -> (Self, oneshot::Receiver<Response<T>>) {
-        let (Job { reads, writes, command }, (client, response)) = (job, oneshot::channel());
+        let Job { reads, writes, command } = job;
+        let (client, response) = oneshot::channel();
         (Self { reads, writes, failure: None, call: Box::new(TypedCall { command, output: None, client }) }, response)
     }
 }

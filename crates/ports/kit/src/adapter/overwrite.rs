@@ -38,7 +38,8 @@ impl Store {
     /// # Errors
     /// After a definite error, no row was written.
     pub async fn overwrite(self: &Arc<Self>, session: &Session, rows: &[Overwrite]) -> Result<bool> {
-        let (session, group) = (self.attachment().bind(session), |key: &Bytes| self.attachment().group_of(key));
+        let session = self.attachment().bind(session);
+        let group = |key: &Bytes| self.attachment().group_of(key);
         let all = |now| mutations(rows, now);
         if rows.chunk_by(|a, b| group(&a.key) == group(&b.key)).nth(1).is_none() {
             let max_age = if rows.iter().any(|row| row.ttl_ms.is_some()) { Duration::ZERO } else { BLIND_SNAPSHOT_AGE };

@@ -104,7 +104,8 @@ fn group<T>(items: Vec<(Keys, T)>) -> Vec<Ready<T>> {
     let mut first_users = HashMap::new();
     for (index, (keys, _)) in items.iter().enumerate() {
         for key in keys {
-            let (ours, theirs) = (root(&parents, index), root(&parents, *first_users.entry(key).or_insert(index)));
+            let ours = root(&parents, index);
+            let theirs = root(&parents, *first_users.entry(key).or_insert(index));
             parents[ours.max(theirs)] = ours.min(theirs);
         }
     }
@@ -144,7 +145,9 @@ mod tests {
     proptest! {
         #[test]
         fn every_item_runs_once_and_in_order_on_each_key(events in prop::collection::vec(("[a-e]{0,3}", 0..4, 0..9usize), 0..40)) {
-            let (mut queue, mut running, mut finished) = (Queue::default(), Vec::<Ready<usize>>::new(), Vec::new());
+            let mut queue = Queue::default();
+            let mut running = Vec::<Ready<usize>>::new();
+            let mut finished = Vec::new();
             for (item, (letters, event, pick)) in events.iter().enumerate() {
                 running.extend(queue.arrive(keys(letters), item));
                 let mut batch = running.swap_remove(pick % running.len());

@@ -71,7 +71,8 @@ impl Rewrite {
             Direction::Postpone => 0,
         });
         rewriter.rewrite_keys(essential).await?;
-        (rewriter.session, rewriter.window) = (store.background.freeing(), window);
+        rewriter.session = store.background.freeing();
+        rewriter.window = window;
         rewriter.rewrite_keys(others).await?;
         for range in ranges {
             rewriter.rewrite_range(range, started + window).await?;
@@ -99,7 +100,8 @@ impl Rewriter<'_> {
     async fn rewrite_range(&mut self, range: Interval, deadline: Instant) -> Result<()> {
         let reader = self.store.reader(None);
         let mut scan = reader.scan(range);
-        (scan.keys_only, scan.limits.rows) = (true, CHUNK_ROWS as u64);
+        scan.keys_only = true;
+        scan.limits.rows = CHUNK_ROWS as u64;
         while Instant::now() < deadline {
             let page = reader.page(&mut scan).await?;
             let mut entries = page.entries;
@@ -116,12 +118,17 @@ impl Rewriter<'_> {
     async fn rewrite_keys(&mut self, mut keys: &[Bytes]) -> Result<()> {
         let limits = self.store.attachment().limits();
         let max_rows = CHUNK_ROWS.min(limits.txn_mutations).min(limits.txn_reads);
-        let (mut rows, mut attempts) = (max_rows, 1);
+        let mut rows = max_rows;
+        let mut attempts = 1;
         while !keys.is_empty() {
             let started = Instant::now();
             match self.rewrite_chunk(&keys[..rows.min(keys.len())]).await {
                 // With large values, fetch little more than fits a chunk.
-                Ok(done) => (keys, rows, attempts) = (&keys[done..], max_rows.min(2 * done), 1),
+                Ok(done) => {
+                    keys = &keys[done..];
+                    rows = max_rows.min(2 * done);
+                    attempts = 1;
+                }
                 Err(error) if is_conflict(error.reason) && attempts < CHUNK_ATTEMPTS => {
                     self.margin = (self.margin + 2 * started.elapsed()).min(MAX_MARGIN);
                     attempts += 1;
@@ -136,7 +143,9 @@ impl Rewriter<'_> {
     async fn rewrite_chunk(&mut self, keys: &[Bytes]) -> Result<usize> {
         let max_bytes = CHUNK_BYTES.min(self.store.attachment().limits().batch_bytes);
         let (versions, now) = self.store.reader(None).get_many(keys).await?;
-        let (mut mutations, mut bytes, mut done) = (Vec::new(), 0, 0);
+        let mut mutations = Vec::new();
+        let mut bytes = 0;
+        let mut done = 0;
         for (key, version) in keys.iter().zip(versions) {
             if let Some(update) = version.and_then(|version| self.update(key, &version, now)) {
                 let mutation = Mutation { key: key.clone(), update };
@@ -150,7 +159,8 @@ impl Rewriter<'_> {
         }
         let keys = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         self.commits += 1;
-        let (id, reads) = (auxiliary_id(self.holder, self.commits), ReadSet { keys, intervals: Vec::new() });
+        let id = auxiliary_id(self.holder, self.commits);
+        let reads = ReadSet { keys, intervals: Vec::new() };
         commit::commit(self.store, (&self.session, None), id, now, None, (mutations, reads)).await?;
         Ok(done)
     }
@@ -166,7 +176,8 @@ impl Rewriter<'_> {
 
     fn update(&mut self, key: &[u8], version: &Versioned, now: Timestamp) -> Option<TxnUpdate> {
         let stored = self.due(key, version, now)?;
-        let (expiry, left) = (Expiry::decode(stored), until(now, stored));
+        let expiry = Expiry::decode(stored);
+        let left = until(now, stored);
         if left < self.margin {
             self.skipped_until = self.skipped_until.max(Instant::now() + left + Duration::from_millis(1));
             return None;

@@ -99,7 +99,8 @@ impl Store {
         session: &Session,
         jobs: Vec<Job<T>>,
     ) -> (Vec<Result<Done<T>>>, usize) {
-        let (waiting, mut cost) = (trace::span(Phase::Queue), Cost::default());
+        let waiting = trace::span(Phase::Queue);
+        let mut cost = Cost::default();
         let (jobs, responses): (Vec<_>, Vec<_>) = jobs.into_iter().map(ErasedJob::new).unzip();
         self.submit(session, jobs);
         let mut results = Vec::with_capacity(responses.len());
@@ -133,7 +134,8 @@ impl Store {
     }
 
     fn submit(self: &Arc<Self>, session: &Session, jobs: Vec<ErasedJob>) {
-        let (session, arrived) = (self.attachment.bind(session), Instant::now());
+        let session = self.attachment.bind(session);
+        let arrived = Instant::now();
         let deadline = arrived + self.attachment.default_timeout();
         let pipeline = Pipeline { session, arrived, deadline, jobs, cost: Cost::default() };
         match self.anchor_of(&pipeline) {
@@ -157,7 +159,8 @@ impl Store {
     /// # Errors
     /// Always definite.
     pub async fn get(&self, session: &Session, key: Bytes) -> Result<Option<Row>> {
-        let (session, arrived) = (self.attachment.bind(session), Instant::now());
+        let session = self.attachment.bind(session);
+        let arrived = Instant::now();
         loop {
             match pause::retry(|| session.reader(self.attachment.id(), None).get(key.clone())).await {
                 Err(error) if self.is_delayed_by_large(&error, arrived).await => {}
@@ -173,7 +176,8 @@ impl Store {
     /// As in [`Store::run`].
     pub async fn put(&self, session: &Session, key: Bytes, value: Bytes, ttl_ms: Option<u64>) -> Result<()> {
         let update = drover_wire::checked_put(value, ttl_ms, None)?;
-        let (mutation, session) = (Mutation { key, update }, self.attachment.bind(session));
+        let mutation = Mutation { key, update };
+        let session = self.attachment.bind(session);
         let session = if crate::adapter::is_internal(&mutation.key) { session.freeing() } else { session };
         self.write_blind(&session, &|_| Ok(vec![mutation.clone()]), BLIND_SNAPSHOT_AGE).await
     }
@@ -185,7 +189,8 @@ impl Store {
         mutations: &Mutations<'_>,
         mut max_age: Duration,
     ) -> Result<()> {
-        let (arrived, timeout) = (Instant::now(), self.attachment.default_timeout());
+        let arrived = Instant::now();
+        let timeout = self.attachment.default_timeout();
         let has_time = || Instant::now() < pause::extend(arrived + timeout, timeout);
         loop {
             match pause::retry(|| self.commit_blind(session, mutations, max_age, None)).await {
@@ -211,7 +216,8 @@ impl Store {
         not_after: Timestamp,
     ) -> Result<bool> {
         let mutation = Mutation { key, update: drover_wire::checked_put(value, None, expire_at)? };
-        let (session, mutations) = (self.attachment.bind(session), |_: Timestamp| Ok(vec![mutation.clone()]));
+        let session = self.attachment.bind(session);
+        let mutations = |_: Timestamp| Ok(vec![mutation.clone()]);
         match pause::retry(|| self.commit_blind(&session, &mutations, BLIND_SNAPSHOT_AGE, Some(not_after))).await {
             Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
             result => result.map(|()| true),

@@ -60,7 +60,8 @@ impl Difference {
 impl Revert {
     /// Takes the options from `request`.
     pub fn new(old: Snapshot, target: Snapshot, names: Interval, request: &RevertObjectsRequest) -> Self {
-        let (item, rename) = (Some(request.item.clone()).filter(|item| !item.is_empty()), request.rename.clone());
+        let item = Some(request.item.clone()).filter(|item| !item.is_empty());
+        let rename = request.rename.clone();
         let missing_only = request.missing_only || rename.is_some();
         Self { old, target, names, item, rename, missing_only, dry_run: request.dry_run }
     }

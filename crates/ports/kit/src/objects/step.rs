@@ -64,7 +64,8 @@ impl Revert {
 /// Joins a page of each of two snapshots by key, and returns the key at which to continue. It stops at the end of the
 /// shorter page, because a unit that seems missing beyond it has just not been read.
 pub(super) fn pair<T>(pages: [Page<(Bytes, T)>; 2]) -> (Pairs<T>, Option<Bytes>) {
-    let (mut pairs, next) = (Pairs::new(), pages.iter().filter_map(|(_, next)| next.clone()).min());
+    let mut pairs = Pairs::new();
+    let next = pages.iter().filter_map(|(_, next)| next.clone()).min();
     for (side, (units, _)) in pages.into_iter().enumerate() {
         for (key, unit) in units.into_iter().filter(|(key, _)| next.as_ref().is_none_or(|next| key < next)) {
             pairs.entry(key).or_default()[side] = Some(unit);

@@ -86,7 +86,8 @@ impl Acceptor {
             (Some(certificates), [HANDSHAKE_RECORD]) => {
                 match Box::pin(certificates.accept_or_identify(tcp, protocol)).await {
                     Ok(stream) => {
-                        (info.is_tls, info.subject) = (true, stream.subject().cloned());
+                        info.is_tls = true;
+                        info.subject = stream.subject().cloned();
                         stream
                     }
                     Err((HandshakeError::Io(error), _)) => return Err(error),

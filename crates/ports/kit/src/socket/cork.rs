@@ -79,7 +79,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Cork<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let (mut buffered, bytes) = (self.0.lock(), parts.iter().map(|part| part.len()).sum::<usize>());
+        let mut buffered = self.0.lock();
+        let bytes = parts.iter().map(|part| part.len()).sum::<usize>();
         if buffered.unsent.len() + bytes > BUFFER_BYTES {
             ready!(buffered.poll_send(cx))?;
         }
@@ -133,7 +134,8 @@ mod tests {
     async fn a_slow_reader_gets_every_byte_in_order_from_a_bounded_buffer() {
         let sizes = [1, BUFFER_BYTES, 300, 3 * BUFFER_BYTES, BUFFER_BYTES - 1, 2, 500];
         let parts: Vec<Vec<u8>> = (0..).zip(sizes).map(|(byte, size)| vec![byte; size]).collect();
-        let ((near, mut far), mut read) = (duplex(100), Vec::new());
+        let (near, mut far) = duplex(100);
+        let mut read = Vec::new();
         let cork = Cork::new(near);
         let connection = pin!(async {
             for part in &parts {

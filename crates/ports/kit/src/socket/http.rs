@@ -80,7 +80,8 @@ impl HttpSettings {
     /// Reads the settings. The port chooses the `stream_window`, because peers need a larger one than clients.
     pub fn of(server: &Server, stream_window: u32) -> Self {
         let window = u32::try_from(server.http2_connection_window_bytes.0).unwrap_or(u32::MAX);
-        let (window, streams) = (window.max(stream_window.saturating_mul(4)), StreamLimits::of(server));
+        let window = window.max(stream_window.saturating_mul(4));
+        let streams = StreamLimits::of(server);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .initial_stream_window_size(stream_window)
@@ -117,7 +118,8 @@ pub enum Version {
 /// # Errors
 /// If the connection fails or ends before that.
 pub async fn sniff_http2(stream: impl Duplex) -> io::Result<(Box<dyn Duplex>, bool)> {
-    let ((mut reader, writer), mut start) = (tokio::io::split(stream), Vec::with_capacity(PREFACE.len()));
+    let (mut reader, writer) = tokio::io::split(stream);
+    let mut start = Vec::with_capacity(PREFACE.len());
     while start.len() < PREFACE.len() && PREFACE.starts_with(&start) {
         if reader.read_buf(&mut start).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -140,7 +142,8 @@ pub fn serve_http(
         Version::Http1 | Version::Http1LowerCase => {
             let stream = ReadAhead::for_http(stream);
             let cork = Cork::new(stream.clone());
-            let (mut http1, io) = (http1::Builder::new(), TokioIo::new(cork.clone()));
+            let mut http1 = http1::Builder::new();
+            let io = TokioIo::new(cork.clone());
             http1.max_buf_size(HTTP1_BUFFER_BYTES).title_case_headers(matches!(version, Version::Http1));
             let mut connection =
                 drive(cork, http1.serve_connection(io, service), http1::Connection::graceful_shutdown, stop).boxed();
@@ -148,7 +151,8 @@ pub fn serve_http(
         }
         Version::Http2(http2) => {
             let cork = Cork::new(stream);
-            let (flow, round) = (service.service.flow(), Round::default());
+            let flow = service.service.flow();
+            let round = Round::default();
             let reader = AnyAuthority::new(cork.clone(), flow.is_some().then(|| round.clone()));
             let writer = Advertiser::new(cork.clone(), flow.as_ref().map(|flow| Arc::clone(&flow.streams().limit)));
             let io = TokioIo::new(tokio::io::join(reader, writer));
@@ -187,7 +191,8 @@ mod tests {
     #[tokio::test]
     async fn sniffing_loses_no_byte_and_does_not_wait_for_more_than_a_short_request() {
         for (sent, expect) in [(&PREFACE[..], true), (b"POST / HTTP/1.0\r\n\r\n", false)] {
-            let ((near, mut far), mut read) = (duplex(1), vec![0; sent.len()]);
+            let (near, mut far) = duplex(1);
+            let mut read = vec![0; sent.len()];
             let sniffing = async {
                 let (mut stream, is_http2) = sniff_http2(near).await?;
                 stream.read_exact(&mut read).await.map(|_| is_http2)

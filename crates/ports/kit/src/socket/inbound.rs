@@ -122,8 +122,10 @@ impl Inbound {
             }
             self.unread.advance(self.unread.len() - self.unread.trim_ascii_start().len());
         }
-        let (mut message, mut charge) = (Vec::new(), None);
-        let (mut due, mut deadline) = (0, Instant::now());
+        let mut message = Vec::new();
+        let mut charge = None;
+        let mut due = 0;
+        let mut deadline = Instant::now();
         loop {
             let end = end_in(&self.unread)?;
             let part = self.unread.split_to(end.unwrap_or(self.unread.len()));
@@ -134,7 +136,8 @@ impl Inbound {
                 return Ok(charge.map(|charge| (message, charge)));
             }
             if bytes >= due {
-                (due, deadline) = (bytes + MIN_PROGRESS_BYTES, Instant::now() + self.flow.slow_client_timeout);
+                due = bytes + MIN_PROGRESS_BYTES;
+                deadline = Instant::now() + self.flow.slow_client_timeout;
             }
             match timeout_at(deadline, self.has_data()).await {
                 Ok(has_data) => has_data?.then_some(()).ok_or(TRUNCATED)?,
@@ -151,13 +154,16 @@ impl Inbound {
     /// # Errors
     /// The body is then unusable.
     pub async fn whole(&mut self, limit: usize) -> Result<Option<(Vec<u8>, Received)>, ReadError> {
-        let (mut message, mut charge) = (Vec::new(), None);
+        let mut message = Vec::new();
+        let mut charge = None;
         let declared = self.body.as_ref().map_or(0, |body| body.size_hint().lower());
         self.reserve(&mut message, &mut charge, usize::try_from(declared).unwrap_or(usize::MAX), limit)?;
-        let (mut due, mut deadline) = (0, Instant::now());
+        let mut due = 0;
+        let mut deadline = Instant::now();
         loop {
             if message.len() >= due {
-                (due, deadline) = (message.len() + MIN_PROGRESS_BYTES, Instant::now() + self.flow.slow_client_timeout);
+                due = message.len() + MIN_PROGRESS_BYTES;
+                deadline = Instant::now() + self.flow.slow_client_timeout;
             }
             let Ok(has_data) = timeout_at(deadline, self.has_data()).await else {
                 self.tolerate_slowness()?;
@@ -189,7 +195,8 @@ impl Inbound {
         // Measure only the time spent waiting here, so that the server's own delays do not make the client look slow.
         let mut pace = self.pace.filter(|(bytes, _)| *bytes < MIN_PROGRESS_BYTES);
         loop {
-            let ((bytes, waited), start) = (pace.take().unwrap_or_default(), Instant::now());
+            let (bytes, waited) = pace.take().unwrap_or_default();
+            let start = Instant::now();
             match timeout(self.flow.slow_client_timeout.saturating_sub(waited), self.has_data()).await {
                 Ok(has_data) => {
                     return Ok(has_data?.then(|| {

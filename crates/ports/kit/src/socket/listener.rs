@@ -73,7 +73,8 @@ impl Listener {
 
     /// Runs a background task for which the drain waits, as for a connection. It is dropped if the drain times out.
     pub fn spawn_through_drain(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let (stopping, drain_timeout) = (self.stopping.clone(), self.drain_timeout);
+        let stopping = self.stopping.clone();
+        let drain_timeout = self.drain_timeout;
         self.connections.spawn(async move {
             let mut task = Box::pin(task);
             if stopping.run_until_cancelled(&mut task).await.is_none() {

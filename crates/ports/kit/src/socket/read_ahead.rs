@@ -74,7 +74,8 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
 
     /// Reads ahead. Is ready if the connection must close: the stream has ended, or there is no memory to find out.
     pub fn poll_end(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let (mut buffered, mut chunk) = (self.0.lock(), vec![0; CHUNK_BYTES]);
+        let mut buffered = self.0.lock();
+        let mut chunk = vec![0; CHUNK_BYTES];
         while buffered.unread.len() < MAX_BYTES {
             if buffered.unread.len() >= OWN_BYTES + buffered.permits.len() * CHUNK_BYTES {
                 if buffered.is_http && SHARED_CHUNKS.available_permits() <= MAX_SHARED_CHUNKS / 2 {

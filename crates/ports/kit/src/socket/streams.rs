@@ -50,7 +50,8 @@ struct OpenBody {
 
 impl StreamLimits {
     pub(super) fn of(server: &Server) -> Self {
-        let (per_connection, shared) = (server.http2_max_streams as usize, server.http2_shared_streams as usize);
+        let per_connection = server.http2_max_streams as usize;
+        let shared = server.http2_shared_streams as usize;
         let ceiling = u32::try_from(per_connection + shared + REFUSED_STREAMS).unwrap_or(u32::MAX);
         Self { per_connection, shared: Arc::new(Semaphore::new(shared)), ceiling }
     }

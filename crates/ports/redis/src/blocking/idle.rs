@@ -126,7 +126,8 @@ impl Poll {
         if blocked.is_none() {
             return Ok(ControlFlow::Break(reply));
         }
-        let (run, mut latest) = (EmptyRun { began, store, snapshot }, self.latest.lock());
+        let run = EmptyRun { began, store, snapshot };
+        let mut latest = self.latest.lock();
         if latest.as_ref().is_none_or(|latest| latest.began < began) {
             *latest = Some(run.clone());
         }
@@ -141,7 +142,8 @@ impl EmptyRun {
         if attachment.has_ended() || !context.user().caller().is_revocable() {
             return !attachment.has_ended();
         }
-        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut writes = Vec::new();
         for (name, access) in table::find(&command[0]).expect("the command has run").keys(command) {
             let row = Interval::point(meta_key(name));
             reads.extend(access.reads().then(|| row.clone()));

@@ -87,7 +87,8 @@ pub(crate) async fn pause_to_repeat(client: &mut Client, wait: Option<Wait>, com
         return true;
     }
     let Some(wait) = wait.filter(|wait| wait.is_retry && client.left.is_cancelled()) else { return false };
-    let (held, _blocked) = (Arc::clone(&client.node.space.held), client.blocked());
+    let held = Arc::clone(&client.node.space.held);
+    let _blocked = client.blocked();
     // Each occupies a connection, and consumers need those to free space.
     let is_within_limit = Arc::strong_count(&held) <= client.node.host.max_clients() / 8;
     client.held_command = Some(command.to_vec());
@@ -131,7 +132,8 @@ async fn try_once(client: &Client, first: &FirstRun) -> Result<(Option<Arc<Store
         let mut txn = Txn::empty(pause::retry(|| session.next_timestamp(None)).await?);
         return Ok((None, first.run(&mut txn).await?, Timestamp::ZERO));
     };
-    let ((mut reads, writes), mut first) = (table::resolve(&first.command)?.rows(&first.command), first.clone());
+    let (mut reads, writes) = table::resolve(&first.command)?.rows(&first.command);
+    let mut first = first.clone();
     first.context.claim = redeliver::claim(client, &store, &first.command).await?;
     reads.extend(first.context.claim.iter().flat_map(|claim| claim.reads()));
     let done = store.run_one(session, Job::new(reads, writes, first)).await?;

@@ -60,7 +60,8 @@ enum Members {
 impl Operand {
     /// Each key must be a set, be of `kind`, or not exist.
     pub async fn open_all(db: &mut Db<'_>, names: &[Bytes], kind: Kind) -> Result<Vec<Self>> {
-        let (metas, mut operands) = (db.metas(names).await?, Vec::new());
+        let metas = db.metas(names).await?;
+        let mut operands = Vec::new();
         for (name, meta) in names.iter().zip(metas) {
             let members = match (kind, meta.map(|meta| meta.kind())) {
                 (Kind::SortedSet, Some(Kind::SortedSet)) => Members::Sorted(SortedSet::open(db, name).await?),
@@ -149,7 +150,8 @@ pub(super) async fn combine(
 /// Counts the members of an intersection, up to `limit`.
 pub(super) async fn count_common(db: &mut Db<'_>, mut operands: Vec<Operand>, limit: usize) -> Result<usize> {
     operands.sort_by_key(Operand::len);
-    let (mut smallest, mut count) = (operands.remove(0), 0);
+    let mut smallest = operands.remove(0);
+    let mut count = 0;
     while count < limit
         && let Some(chunk) = smallest.next_chunk(db).await?
     {

@@ -88,8 +88,10 @@ impl<'a> Pop<'a> {
 
     /// Reads `numkeys key... end [COUNT count]`, after a timeout if `blocks`. Redis checks the timeout last.
     pub fn parse_many(mut args: Args<'a>, ends: [&str; 2], blocks: bool) -> Result<Self> {
-        let (mut timeout, keys) = (Args(args.take(blocks.into())?), key_count(&mut args)?);
-        let (names, end) = (args.take(keys)?, End::parse(&mut args, ends)?);
+        let mut timeout = Args(args.take(blocks.into())?);
+        let keys = key_count(&mut args)?;
+        let names = args.take(keys)?;
+        let end = End::parse(&mut args, ends)?;
         let count = if args.flag("count") { args.at_least(1, "count should be greater than 0")? } else { 1 };
         args.end()?;
         Ok(Self { names, end, count, block: blocks.then(|| timeout.timeout()).transpose()? })
@@ -143,7 +145,8 @@ pub(crate) async fn contains(db: &mut Db<'_>, args: Args<'_>, kind: Kind) -> Res
 /// Runs `HDEL` or `SREM`.
 pub(crate) async fn remove(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> Result<Reply> {
     let mut map = Map::open(db, args.next()?, kind).await?;
-    let (elements, old_len) = (distinct(args.rest()), map.len());
+    let elements = distinct(args.rest());
+    let old_len = map.len();
     let values = map.get_many(db, &elements).await?;
     for (element, value) in elements.iter().zip(values) {
         if value.is_some() {

@@ -29,7 +29,8 @@ async fn set_fields(db: &mut Db<'_>, mut args: Args<'_>) -> Result<u64> {
     let pairs: BTreeMap<Bytes, Bytes> = pairs.iter().cloned().map(Into::into).collect();
     let fields: Vec<_> = pairs.keys().cloned().collect();
     let mut hash = open(db, name).await?;
-    let (old_len, old_values) = (hash.len(), hash.get_many(db, &fields).await?);
+    let old_len = hash.len();
+    let old_values = hash.get_many(db, &fields).await?;
     for ((field, value), old) in pairs.into_iter().zip(old_values) {
         hash.write(db, field, value, old.is_none()).await?;
     }
@@ -39,7 +40,9 @@ async fn set_fields(db: &mut Db<'_>, mut args: Args<'_>) -> Result<u64> {
 }
 
 pub(crate) async fn hsetnx(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, field, value) = (args.next()?, args.next()?, args.next()?);
+    let name = args.next()?;
+    let field = args.next()?;
+    let value = args.next()?;
     let mut hash = open(db, name).await?;
     let is_new = hash.get(db, field).await?.is_none();
     if is_new {
@@ -50,7 +53,9 @@ pub(crate) async fn hsetnx(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
 }
 
 pub(crate) async fn hincrby(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, field, increment) = (args.next()?, args.next()?, args.integer()?);
+    let name = args.next()?;
+    let field = args.next()?;
+    let increment = args.integer()?;
     let mut hash = open(db, name).await?;
     let old = hash.get(db, field).await?.as_deref().map_or(Some(0), parse_integer);
     let old = old.ok_or(Error::fixed("ERR hash value is not an integer"))?;
@@ -61,8 +66,9 @@ pub(crate) async fn hincrby(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
 }
 
 pub(crate) async fn hincrbyfloat(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, field, increment) =
-        (args.next()?, args.next()?, LongDouble::parse(args.next()?).ok_or(Error::NOT_FLOAT)?);
+    let name = args.next()?;
+    let field = args.next()?;
+    let increment = LongDouble::parse(args.next()?).ok_or(Error::NOT_FLOAT)?;
     if increment.is_infinite() {
         return Err(Error::new("value is NaN or Infinity"));
     }

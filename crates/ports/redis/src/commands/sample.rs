@@ -68,7 +68,8 @@ impl Sample {
 
 /// Runs `HRANDFIELD` or `SRANDMEMBER`.
 pub(crate) async fn random(db: &mut Db<'_>, mut args: Args<'_>, kind: Kind) -> Result<Reply> {
-    let (name, sample) = (args.next()?, Sample::parse(args, (kind == Kind::Hash).then_some("withvalues"))?);
+    let name = args.next()?;
+    let sample = Sample::parse(args, (kind == Kind::Hash).then_some("withvalues"))?;
     let map = Map::open(db, name, kind).await?;
     let drawn = sample.draw(db, &map, &Span::all(), map.len()).await?;
     Ok(sample.reply(db, drawn))
@@ -86,7 +87,8 @@ async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[
     let (Some(&low), Some(&high)) = (ranks.iter().min(), ranks.iter().max()) else { return Ok(Vec::new()) };
     let end = End::nearer(&(low..high + 1), len);
     let distances: Vec<_> = ranks.iter().map(|&rank| end.orient(rank..rank + 1, len).start).collect();
-    let (wanted, mut found) = (distinct(&distances), Vec::new());
+    let wanted = distinct(&distances);
+    let mut found = Vec::new();
     let reach = end.orient(low..high + 1, len).end;
     // A slice could keep its whole page in memory.
     let copy = |element: &Bytes, value: &Bytes| (Bytes::copy_from_slice(element), Bytes::copy_from_slice(value));
@@ -102,12 +104,14 @@ async fn read_ranks(db: &mut Db<'_>, map: &Map, span: &Span, len: u64, ranks: &[
         map.walk(db, span, end.is_back(), reach as usize, &mut visit).await?;
     } else {
         // Skip from one element to the next, so that a map without an index is still scanned only once.
-        let (mut rest, mut passed) = (span.clone(), 0);
+        let mut rest = span.clone();
+        let mut passed = 0;
         for distance in &wanted {
             let mut page = map.page(db, &rest, end.is_back(), distance - passed, 1).await?;
             let (element, value) = page.pop().ok_or_else(damaged)?;
             found.push(copy(&element, &value));
-            (rest, passed) = (rest.beyond(&element, end.is_back()), distance + 1);
+            rest = rest.beyond(&element, end.is_back());
+            passed = distance + 1;
         }
     }
     let element = |distance| found.get(wanted.binary_search(distance).ok()?).cloned();

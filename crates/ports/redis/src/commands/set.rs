@@ -26,7 +26,8 @@ pub(crate) async fn sadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 
 /// Adds distinct members and saves the set. Returns how many are new.
 async fn add(db: &mut Db<'_>, mut set: Map, members: Vec<Bytes>) -> Result<u64> {
-    let (old_len, found) = (set.len(), set.get_many(db, &members).await?);
+    let old_len = set.len();
+    let found = set.get_many(db, &members).await?;
     for (member, found) in members.into_iter().zip(found) {
         if found.is_none() {
             set.insert(db, member, Bytes::new()).await?;
@@ -38,7 +39,9 @@ async fn add(db: &mut Db<'_>, mut set: Map, members: Vec<Bytes>) -> Result<u64> 
 }
 
 pub(crate) async fn smove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (from, to, member) = (args.next()?, args.next()?, args.next()?);
+    let from = args.next()?;
+    let to = args.next()?;
+    let member = args.next()?;
     let mut source = open(db, from).await?;
     let is_member = source.get(db, member).await?.is_some();
     if source.exists() && from != to {
@@ -56,10 +59,13 @@ pub(crate) async fn smove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
 }
 
 pub(crate) async fn spop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, count) = (args.next()?, pop_count(args)?);
+    let name = args.next()?;
+    let count = pop_count(args)?;
     let mut set = open(db, name).await?;
-    let (wanted, source) = (count.unwrap_or(1).min(set.len() as usize), set.generation().map(Source::Members));
-    let (mut draws, mut members) = (Draws::spare(db, source), Vec::new());
+    let wanted = count.unwrap_or(1).min(set.len() as usize);
+    let source = set.generation().map(Source::Members);
+    let mut draws = Draws::spare(db, source);
+    let mut members = Vec::new();
     if !draws.is_empty() {
         draws.update(Box::pin(set.added_after(db, draws.at)).await?, db.txn.now());
     }
@@ -71,7 +77,8 @@ pub(crate) async fn spop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
         }
     }
     while members.len() < wanted {
-        let (missing, is_current) = (wanted - members.len(), draws.is_empty());
+        let missing = wanted - members.len();
+        let is_current = draws.is_empty();
         if is_current {
             draws = draw(db, &set, draws.resume, missing).await?;
         }
@@ -91,7 +98,8 @@ pub(crate) async fn spop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 }
 
 async fn draw(db: &mut Db<'_>, set: &Map, start: Bytes, wanted: usize) -> Result<Draws> {
-    let (mut sampler, mut resume) = (Sampler::new(wanted, Some(set.len())), Bytes::new());
+    let mut sampler = Sampler::new(wanted, Some(set.len()));
+    let mut resume = Bytes::new();
     let mut visit = |member: Bytes, _: &Bytes| {
         if sampler.is_done() {
             resume = member;

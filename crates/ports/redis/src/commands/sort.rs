@@ -138,7 +138,8 @@ async fn look_up(db: &mut Db<'_>, pattern: &[u8], elements: &[Bytes]) -> Result<
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else {
         return Ok(elements.iter().map(|element| (pattern == b"#").then(|| element.clone())).collect());
     };
-    let (before, rest) = (&pattern[..star], &pattern[star + 1..]);
+    let before = &pattern[..star];
+    let rest = &pattern[star + 1..];
     let arrow = rest.windows(3).position(|window| window.starts_with(b"->"));
     let (after, field) = arrow.map_or((rest, None), |arrow| (&rest[..arrow], Some(&rest[arrow + 2..])));
     let mut values = Vec::with_capacity(elements.len());

@@ -95,10 +95,12 @@ async fn a_blocking_command_that_finds_nothing_waits_for_its_sources() {
 
 #[tokio::test]
 async fn changes_in_the_middle_of_a_long_list_match_a_vector() {
-    let (db, mut rng) = (&mut empty_db(), StdRng::seed_from_u64(1));
+    let db = &mut empty_db();
+    let mut rng = StdRng::seed_from_u64(1);
     let mut model: Vec<i32> = Vec::new();
     for step in 0..900 {
-        let (value, count) = (rng.random_range(0..60), rng.random_range(-2..=2_i32));
+        let value = rng.random_range(0..60);
+        let count = rng.random_range(-2..=2_i32);
         let mut found: Vec<_> = (0..model.len()).filter(|&index| model[index] == value).collect();
         if step > 300 && step % 3 == 0 {
             if count < 0 {
@@ -120,7 +122,8 @@ async fn changes_in_the_middle_of_a_long_list_match_a_vector() {
 
 #[tokio::test]
 async fn operands_are_combined_across_chunks() {
-    let (set, sorted) = (members(0..2048, ""), members(1..2500, "2"));
+    let set = members(0..2048, "");
+    let sorted = members(1..2500, "2");
     golden(&format!(
         "> SADD s {set}
         2048
@@ -147,8 +150,11 @@ async fn operands_are_combined_across_chunks() {
 #[tokio::test]
 async fn removing_most_of_a_huge_collection_keeps_the_rest_and_the_expiry() {
     let rows = Txn::default().limits().txn_mutations as u32 / 2;
-    let (list, sorted) = (members(0..rows + 2, ""), members(0..rows / 2 + 2, "0"));
-    let (list, sorted, last) = (format!("RPUSH k {list}"), format!("ZADD k {sorted}"), rows / 2 + 1);
+    let list = members(0..rows + 2, "");
+    let sorted = members(0..rows / 2 + 2, "0");
+    let list = format!("RPUSH k {list}");
+    let sorted = format!("ZADD k {sorted}");
+    let last = rows / 2 + 1;
     for (fill, remove, read, rest) in [
         (&list, "LTRIM k 1 2", "LRANGE", "00001, 00002"),
         (&sorted, "ZREMRANGEBYRANK k 1 -2", "ZRANGE", &format!("00000, {last}")),

@@ -21,11 +21,13 @@ pub(crate) fn call<'a>(db: &'a mut Db<'_>, command: &'a [Bytes]) -> BoxFuture<'a
             claim.written.lock().clear();
         }
         authorize(db, spec, command).await?;
-        (db.command, db.is_write) = (spec.name, spec.is_write());
+        db.command = spec.name;
+        db.is_write = spec.is_write();
         let observation = Observation::begin(db, spec, command).await?;
         let savepoint = db.txn.savepoint();
         let mut result = function(db, Args(&command[1..])).await;
-        let (has_written, mut event_bytes) = (db.txn.has_written_since(&savepoint), 0);
+        let has_written = db.txn.has_written_since(&savepoint);
+        let mut event_bytes = 0;
         let growth = db.txn.growth_since(&savepoint);
         if let Some(observation) = observation.filter(|_| result.is_ok()) {
             let published = Box::pin(observation.end(db, spec, command, has_written)).await;

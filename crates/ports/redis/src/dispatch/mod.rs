@@ -54,7 +54,8 @@ pub(crate) async fn step(
     if client.tracking.target().is_some() {
         Box::pin(crate::tracking::begin(client, &command)).await;
     }
-    let (mut traced, db) = (Command::start(memory, PROTOCOL, ""), client.db);
+    let mut traced = Command::start(memory, PROTOCOL, "");
+    let db = client.db;
     let may_close = crate::outage::closes(&command);
     let may_be_retry = ["lpush", "rpush", "zadd"].iter().any(|name| command[0].eq_ignore_ascii_case(name.as_bytes()));
     // After a conflict, a command can also be stopped by the `Wait` of one behind it.

@@ -126,7 +126,8 @@ pub(super) fn job(client: &Client, work: impl Work, claim: Option<Arc<Claim>>) -
     if let Some(timers) = client.node.notifications.cached().timers() {
         reads.extend(writes.iter().map(|row| timers.key_row(row)));
     }
-    let (context, abandonment) = (Context { claim, ..client.context() }, Abandonment::of(client));
+    let context = Context { claim, ..client.context() };
+    let abandonment = Abandonment::of(client);
     let is_observed = is_observed(client, &work);
     Job::new(reads, writes, InContext { work, context, admission: Admission::default(), abandonment, is_observed })
 }

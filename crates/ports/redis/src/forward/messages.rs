@@ -204,7 +204,8 @@ mod tests {
 
     #[test]
     fn the_messages_have_these_bytes() {
-        let (words, watches) = (vec![Bytes::from("w")], vec![Watch { meta_row: "h".into(), since: 1 }]);
+        let words = vec![Bytes::from("w")];
+        let watches = vec![Watch { meta_row: "h".into(), since: 1 }];
         for (unit, bytes) in [
             (Unit::Single(Words { words: vec![], script_name: Some("n".into()) }), &b"\x12\x03\x12\x01n"[..]),
             (Unit::NamedScript(words[..].into()), b"\x1a\x03\x0a\x01w"),

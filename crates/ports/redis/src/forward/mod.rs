@@ -34,7 +34,8 @@ pub(crate) fn encode(context: &Context, unit: Unit) -> Bytes {
 /// Decodes an executor's output. Returns the reply, and what to wait for if a blocking pop found nothing.
 pub(crate) fn read_output(context: &Context, admission: &Admission, output: Bytes) -> Option<(Reply, Option<Blocked>)> {
     let Output { reply, changes, blocked_on: names, timeout_us, records } = Output::decode(output).ok()?;
-    let (reply, timeout) = (reply.into_reply()?, timeout_us.map(Duration::from_micros));
+    let reply = reply.into_reply()?;
+    let timeout = timeout_us.map(Duration::from_micros);
     admission.end_forwarded(context, &changes, &reply);
     // A slice would keep the whole response in memory during the wait.
     let names: Vec<_> = names.iter().map(|name| Bytes::copy_from_slice(name)).collect();

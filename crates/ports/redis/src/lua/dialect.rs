@@ -7,7 +7,8 @@ const NIL_ARG: &str = " local arg;";
 
 pub fn to_luau(source: &[u8]) -> Vec<u8> {
     let tokens = tokens(source);
-    let (mut text, insertions) = (Vec::with_capacity(source.len()), declare_arg(&tokens));
+    let mut text = Vec::with_capacity(source.len());
+    let insertions = declare_arg(&tokens);
     for (mut token, insertion) in tokens.into_iter().zip(insertions) {
         text.extend_from_slice(insertion.as_bytes());
         let is_quoted = matches!(token, [b'"' | b'\'', ..]);
@@ -37,7 +38,8 @@ struct Function {
 /// Returns what to insert before each token. In Lua 5.1, a variadic function has a local `arg`. That is a table of the
 /// extra arguments, or nil if the function uses `...`.
 fn declare_arg(tokens: &[&[u8]]) -> Vec<&'static str> {
-    let (mut insertions, mut functions) = (vec![""; tokens.len()], Vec::<Function>::new());
+    let mut insertions = vec![""; tokens.len()];
+    let mut functions = Vec::<Function>::new();
     let mut last_arg = None;
     for (index, token) in tokens.iter().enumerate() {
         match (*token, functions.last_mut()) {
@@ -52,7 +54,8 @@ fn declare_arg(tokens: &[&[u8]]) -> Vec<&'static str> {
                 if let Some(Function { is_variadic: true, body: Some(body), uses_dots, .. }) = functions.pop()
                     && last_arg >= Some(body)
                 {
-                    (insertions[0], insertions[body]) = (BIND_SELECT, if uses_dots { NIL_ARG } else { FILLED_ARG });
+                    insertions[0] = BIND_SELECT;
+                    insertions[body] = if uses_dots { NIL_ARG } else { FILLED_ARG };
                 }
             }
             _ => {}

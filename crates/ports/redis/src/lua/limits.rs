@@ -110,7 +110,8 @@ impl Meter {
     /// Runs `work` without counting its time.
     pub fn exclude<T>(&self, work: impl FnOnce() -> T) -> T {
         let cpu_left = self.cpu_deadline.get().map(|deadline| deadline.saturating_sub(cpu_time()));
-        let (began, output) = (Instant::now(), work());
+        let began = Instant::now();
+        let output = work();
         self.next_check.set(self.next_check.get() + began.elapsed());
         self.cpu_deadline.set(cpu_left.map(|left| cpu_time() + left));
         output

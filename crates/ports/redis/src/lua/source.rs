@@ -45,7 +45,8 @@ fn split_shebang(source: &[u8]) -> Result<(Writes, &[u8]), String> {
         return Ok((Writes::Undeclared, source));
     }
     let (line, body) = source.split_at(source.iter().position(|byte| *byte == b'\n').ok_or("Invalid script shebang")?);
-    let (line, mut writes) = (String::from_utf8_lossy(line), Writes::Allowed);
+    let line = String::from_utf8_lossy(line);
+    let mut writes = Writes::Allowed;
     let mut words = line.split_ascii_whitespace();
     if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
         return Err(format!("Unexpected engine in script shebang: {engine}"));

@@ -107,7 +107,9 @@ impl<'a> Format<'a> {
 
 fn pack(lua: &Lua, state: &State, (text, mut values): (LuaString, MultiValue)) -> Result<LuaString> {
     let text = text.as_bytes();
-    let (mut format, mut bytes, mut argument) = (Format::new("pack", state, &text), Vec::new(), 1);
+    let mut format = Format::new("pack", state, &text);
+    let mut bytes = Vec::new();
+    let mut argument = 1;
     while let Some((item, start, size)) = format.next(bytes.len())? {
         bytes.resize(start, 0);
         if item == Item::Padding {
@@ -139,8 +141,10 @@ fn pack(lua: &Lua, state: &State, (text, mut values): (LuaString, MultiValue)) -
 
 /// Returns the values, and then the next position.
 fn unpack(lua: &Lua, state: &State, (text, data, first): (LuaString, LuaString, Option<f64>)) -> Result<MultiValue> {
-    let (text, data) = (text.as_bytes(), data.as_bytes());
-    let (mut format, mut values) = (Format::new("unpack", state, &text), MultiValue::new());
+    let text = text.as_bytes();
+    let data = data.as_bytes();
+    let mut format = Format::new("unpack", state, &text);
+    let mut values = MultiValue::new();
     let first = first.map_or(1, |first| first as i64 as usize);
     let mut offset = first.checked_sub(1).ok_or_else(|| format.bad(3, "offset must be 1 or greater"))?;
     while let Some((item, start, mut size)) = format.next(offset)? {
@@ -177,7 +181,8 @@ fn unpack(lua: &Lua, state: &State, (text, data, first): (LuaString, LuaString, 
 
 fn size(_: &Lua, state: &State, text: LuaString) -> Result<f64> {
     let text = text.as_bytes();
-    let (mut format, mut end) = (Format::new("size", state, &text), 0);
+    let mut format = Format::new("size", state, &text);
+    let mut end = 0;
     loop {
         match format.next(end)? {
             Some((Item::Terminated, ..)) => return Err(format.bad(1, "option 's' has no fixed size")),

@@ -104,7 +104,8 @@ fn commands_do_not_count_against_the_cpu_time() {
 
 #[test]
 fn a_loop_is_not_interrupted_in_each_iteration() {
-    let (lua, checks) = (mlua::Lua::new(), Rc::new(Cell::new(0)));
+    let lua = mlua::Lua::new();
+    let checks = Rc::new(Cell::new(0));
     let counted = Rc::clone(&checks);
     let count = move || {
         counted.update(|count| count + 1);

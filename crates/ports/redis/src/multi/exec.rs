@@ -55,7 +55,8 @@ pub(crate) async fn exec(client: &mut Client, _: Args<'_>) -> Result<Reply> {
     let has_data = committed.len() > 0;
     // Connection commands run after the commit, because a conflict would run them twice. Those that can be queued
     // change no data.
-    let (mut replies, mut connection_bytes) = (Vec::with_capacity(queue.len()), 0);
+    let mut replies = Vec::with_capacity(queue.len());
+    let mut connection_bytes = 0;
     for (spec, command) in &queue {
         replies.push(match spec.function {
             Function::Data(_) => committed.next().expect("each data command has a reply"),
@@ -103,7 +104,8 @@ async fn commit(client: &Client, watches: Watches, queue: &[Queued]) -> Result<R
 
 impl Work for Transaction {
     fn rows(&self) -> (Vec<Bytes>, Vec<Bytes>) {
-        let (mut reads, mut writes) = (Vec::from_iter(self.watches.meta_rows().cloned()), Vec::new());
+        let mut reads = Vec::from_iter(self.watches.meta_rows().cloned());
+        let mut writes = Vec::new();
         for (read, written) in self.commands.iter().map(|(spec, command)| spec.rows(command)) {
             reads.extend(read);
             writes.extend(written);

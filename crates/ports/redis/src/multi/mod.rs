@@ -97,7 +97,8 @@ pub(crate) async fn discard(client: &mut Client, _: Args<'_>) -> Result<Reply> {
 
 /// Queues a command after `MULTI`.
 pub(crate) fn enqueue(client: &mut Client, spec: &'static Spec, command: &[Bytes]) -> Result<Reply> {
-    let (memory, multi) = (client.session()?.memory().clone(), &mut client.multi);
+    let memory = client.session()?.memory().clone();
+    let multi = &mut client.multi;
     // A transaction stays in one database.
     if spec.has(Flag::NoMulti) || spec.name == "select" && parse_integer(&command[1]) != Some(client.db.into()) {
         return Err(multi.refuse(command, Error::NOT_IN_TRANSACTION));

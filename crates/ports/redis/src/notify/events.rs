@@ -57,7 +57,8 @@ pub(super) fn of(
     keys: &BTreeMap<Bytes, Existence>,
     noted: Vec<Event>,
 ) -> Vec<Event> {
-    let (new, generic) = (|key: &Bytes| Event::new('n', "new", key), |name, key: &Bytes| Event::new('g', name, key));
+    let new = |key: &Bytes| Event::new('n', "new", key);
+    let generic = |name, key: &Bytes| Event::new('g', name, key);
     // Redis deletes the target of these commands first, so it is always new.
     match (verb, names) {
         ("rename" | "renamenx", [a, b]) => return vec![new(b), generic("rename_from", a), generic("rename_to", b)],
@@ -65,7 +66,8 @@ pub(super) fn of(
         _ => {}
     }
     let own = |key: &Bytes| implied(verb, command, keys[key].after).map(|(class, name)| Event::new(class, name, key));
-    let (mut all, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut seen = BTreeSet::new();
     // `SET` removes a key only with an expiry in the past.
     let (class, name) = if verb == "set" { ('x', "expired") } else { ('g', "del") };
     let deletion = |key: &Bytes| (keys[key].before && !keys[key].after).then(|| Event::new(class, name, key));

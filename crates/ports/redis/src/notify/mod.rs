@@ -43,11 +43,14 @@ impl Observation {
 
     /// Publishes the events of a command that has succeeded, and moves the timers of its keys. Returns the events' size.
     pub async fn end(self, db: &mut Db<'_>, spec: &Spec, command: &[Bytes], has_written: bool) -> Result<usize> {
-        let (Self { setting, names, before }, noted) = (self, db.events.take().unwrap_or_default());
+        let Self { setting, names, before } = self;
+        let noted = db.events.take().unwrap_or_default();
         if !has_written && noted.is_empty() {
             return Ok(0);
         }
-        let (after, mut keys, mut all) = (db.summaries(&names, true).await?, BTreeMap::new(), Vec::new());
+        let after = db.summaries(&names, true).await?;
+        let mut keys = BTreeMap::new();
+        let mut all = Vec::new();
         for ((name, before), after) in names.iter().zip(before).zip(after) {
             let repeated = keys.insert(name.clone(), Existence { before: before.exists, after: after.is_some() });
             if let Some(timers) = setting.timers().filter(|_| repeated.is_none()) {

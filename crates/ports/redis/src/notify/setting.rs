@@ -97,7 +97,8 @@ impl Notifications {
     }
 
     pub async fn reload(&self, node: &Node) -> Result<Setting> {
-        let (store, _reading) = (node.databases.first().await?, self.reading.lock().await);
+        let store = node.databases.first().await?;
+        let _reading = self.reading.lock().await;
         let row = store.get(&store.attachment().background(), ROW).await?;
         let setting = row.and_then(|row| Setting::decode(row.value)).unwrap_or_default();
         self.setting.send_if_modified(|known| std::mem::replace(known, setting) != setting);
@@ -107,7 +108,8 @@ impl Notifications {
 
     /// Sets the flags on every node that responds. Only a change needs a privilege.
     pub async fn set(&self, client: &Client, flags: Flags) -> Result<()> {
-        let (node, store) = (&client.node, client.node.databases.first().await?);
+        let node = &client.node;
+        let store = client.node.databases.first().await?;
         if self.reload(node).await?.flags == flags {
             return Ok(());
         }

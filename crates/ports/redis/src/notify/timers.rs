@@ -183,9 +183,11 @@ impl Timers {
     /// Runs `step` on each page of `range` until it succeeds, at a duty cycle of 50%. Returns the last snapshot's time.
     async fn scan(self, store: &Arc<Store>, mut range: Interval, step: Step) -> u64 {
         loop {
-            let (page, started) = (range.clone(), Instant::now());
+            let page = range.clone();
+            let started = Instant::now();
             let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| {
-                let (page, context) = (page.clone(), Context::default());
+                let page = page.clone();
+                let context = Context::default();
                 Box::pin(async move { step(self, &mut Db::new(txn, &context), page).await.map_err(native) })
             });
             let done = store.run_one(&store.attachment().background(), job).await;

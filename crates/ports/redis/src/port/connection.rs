@@ -40,7 +40,8 @@ pub(super) struct Connection<'a> {
 
 impl<'a> Connection<'a> {
     pub fn new(client: Client, socket: &'a mut Socket, limits: Limits) -> Self {
-        let (entry, left) = (Arc::clone(&client.entry), client.left.clone());
+        let entry = Arc::clone(&client.entry);
+        let left = client.left.clone();
         Self { client, socket, limits, commands: VecDeque::new(), calls: VecDeque::new(), entry, left }
     }
 
@@ -95,8 +96,8 @@ impl<'a> Connection<'a> {
     async fn serve(&mut self, limit: Limit) -> Result<(), End> {
         let mut killed = pin!(self.client.killed.clone().cancelled_owned());
         while self.client.session().is_err() == (limit == Limit::Unauthenticated) {
-            let (is_subscriber, protocol) =
-                (self.client.subscriptions.count() > 0, self.client.invalidation_protocol());
+            let is_subscriber = self.client.subscriptions.count() > 0;
+            let protocol = self.client.invalidation_protocol();
             tokio::select! {
                 biased;
                 () = &mut killed => return Err(End::Closed),
@@ -168,7 +169,8 @@ impl<'a> Connection<'a> {
 
     /// Runs some commands, and queues the replies.
     async fn step(&mut self) -> Result<(), End> {
-        let (is_plain, protocol) = (self.client.multi.queued().is_none(), self.client.invalidation_protocol());
+        let is_plain = self.client.multi.queued().is_none();
+        let protocol = self.client.invalidation_protocol();
         let (replies, io_result) = {
             let mut running = pin!(dispatch::step(&mut self.client, self.entry.slot.memory(), &mut self.commands));
             tokio::select! {

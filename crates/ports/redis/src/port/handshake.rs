@@ -111,7 +111,8 @@ async fn close_with_pops(
 
 /// Runs a client's commands. Drops them if it leaves while they wait for the cluster, or they would run after the outage.
 async fn serve_client(server: &Server, client: Client, socket: &mut Socket, stream: &Stream) -> Result<!, End> {
-    let (node, entry) = (Arc::clone(&client.node), Arc::clone(&client.entry));
+    let node = Arc::clone(&client.node);
+    let entry = Arc::clone(&client.entry);
     // The condition needs no timer, because `Socket::drive_io` wakes the task when the client leaves, and then regularly.
     let abandoned = poll_fn(|cx| if node.contact.delays(&entry) { stream.poll_end(cx) } else { Poll::Pending });
     tokio::select! {

@@ -81,7 +81,8 @@ impl Output {
         if !self.charges.is_empty() {
             (self.encoder, self.encoded, self.charges) = Default::default();
         }
-        (self.queued_bytes, self.charged_bytes) = (0, 0);
+        self.queued_bytes = 0;
+        self.charged_bytes = 0;
         self.progress.restart();
         Ok(true)
     }

@@ -87,9 +87,11 @@ mod tests {
     #[tokio::test]
     async fn input_keeps_its_order_and_waits_while_the_pool_is_empty() {
         let pool = Pool::new(2 * CHUNK_BYTES as u64);
-        let (mut ahead, other) = (ReadAhead::new(pool.clone()), ReadAhead::new(pool));
+        let mut ahead = ReadAhead::new(pool.clone());
+        let other = ReadAhead::new(pool);
         let sent: Vec<u8> = (0..=250).cycle().take(2 * CHUNK_BYTES + 5).collect();
-        let (mut reader, mut taken) = (&sent[..], Vec::new());
+        let mut reader = &sent[..];
+        let mut taken = Vec::new();
         while ahead.read(&mut reader).now_or_never().is_some() {}
         assert_eq!(
             (ahead.bytes(), ahead.blocks_others(), other.blocks_others()),

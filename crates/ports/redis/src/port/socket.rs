@@ -31,7 +31,8 @@ pub(super) struct Socket {
 
 impl Socket {
     pub fn new(stream: Stream, memory: &Memory, server: &Server) -> Self {
-        let ((reader, writer), slow_client_timeout) = (tokio::io::split(stream), server.limits.slow_client_timeout);
+        let (reader, writer) = tokio::io::split(stream);
+        let slow_client_timeout = server.limits.slow_client_timeout;
         let budget = InputBudget::new(memory.clone(), Arc::clone(&server.overdraft));
         let input = Input::new(reader, budget, ReadAhead::new(server.read_ahead.clone()), server.limits);
         Self { input, output: Output::new(writer, memory.clone(), slow_client_timeout), slow_client_timeout }
@@ -106,7 +107,8 @@ impl Socket {
 
     /// Sends the last replies, within a bounded time.
     pub async fn close(self, end: End) {
-        let (mut reader, mut output) = (self.input.into_reader(), self.output);
+        let mut reader = self.input.into_reader();
+        let mut output = self.output;
         match end {
             End::Cut(SLOW_CLIENT) => return,
             End::Refused(_, error) => output.push(error.into(), Protocol::Resp2),

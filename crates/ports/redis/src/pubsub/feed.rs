@@ -79,7 +79,8 @@ impl Feed {
     /// transaction that was partly delivered.
     async fn deliver(&self, node: &Node, last: &mut Option<Position>) -> Result<()> {
         let attachment = self.store.attachment();
-        let (mut updates, capacity) = (self.watch()?, attachment.background().memory().request_capacity());
+        let mut updates = self.watch()?;
+        let capacity = attachment.background().memory().request_capacity();
         while let Some((update, _charge)) = updates.try_next().await? {
             update.error.map_or(Ok(()), Err)?;
             for Event { position, version, .. } in update.events {
@@ -99,7 +100,8 @@ impl Feed {
 
     fn watch(&self) -> Result<WatchUpdates> {
         let mut request = WatchRequest::range(Interval::prefix(message::PREFIX));
-        (request.keyspace, request.after) = (self.store.attachment().id(), self.resolved.borrow().clone()?);
+        request.keyspace = self.store.attachment().id();
+        request.after = self.resolved.borrow().clone()?;
         // Request progress at once, because the previous watch may have failed with such a request unanswered.
         let start = [WatchCommand::Create(0, request), WatchCommand::Credit(0, u64::MAX), WatchCommand::Progress(0)];
         let progress = stream::unfold(Arc::clone(&self.wants_progress), |wanted| async move {

@@ -113,7 +113,8 @@ mod tests {
 
     #[test]
     fn a_reader_catches_up_across_pages_compactions_and_restarts() {
-        let (mut copy, mut position) = (Counts::default(), 0);
+        let mut copy = Counts::default();
+        let mut position = 0;
         for kept in [2 * PAGE_ENTRIES, 0, 5] {
             let mut ledger = Ledger::default();
             for (round, churn) in [0, 1, SLACK / 2, 4 * SLACK, 3].into_iter().enumerate() {

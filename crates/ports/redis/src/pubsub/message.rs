@@ -50,7 +50,8 @@ impl Message {
 
     /// The messages of a row in `database`, and the key if they are notifications.
     pub fn expand(mut value: &[u8], database: u8) -> Option<(Vec<Self>, Option<Bytes>)> {
-        let (message, header) = (Self::decode(value)?, value.get_u16());
+        let message = Self::decode(value)?;
+        let header = value.get_u16();
         if EVENT_BITS.iter().all(|bit| header & bit == 0) {
             return Some((vec![message], None));
         }
@@ -66,8 +67,8 @@ impl Message {
     /// Copies the value, which would otherwise keep a whole page of events in memory.
     fn decode(mut value: &[u8]) -> Option<Self> {
         let header = value.try_get_u16().ok()?;
-        let (length, mode) =
-            (usize::from(header % EVENT_BITS[1]), if header < SHARD_BIT { Mode::Channel } else { Mode::Shard });
+        let length = usize::from(header % EVENT_BITS[1]);
+        let mode = if header < SHARD_BIT { Mode::Channel } else { Mode::Shard };
         let mut payload = Bytes::copy_from_slice(value);
         (length <= payload.len()).then(|| Self { mode, channel: payload.split_to(length), payload })
     }

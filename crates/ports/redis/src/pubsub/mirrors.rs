@@ -68,7 +68,8 @@ pub(super) async fn announce(node: &Node) {
 
 /// Waits until `is_ready` holds for all other nodes, but at most for `limit`. Returns those for which it does not.
 async fn wait_for_all(node: &Node, limit: Duration, is_ready: impl Fn(&Mirror) -> bool) -> Vec<NodeId> {
-    let (mut awaited, mut mirrors) = (node.host.peers(), node.pubsub.mirrors.subscribe());
+    let mut awaited = node.host.peers();
+    let mut mirrors = node.pubsub.mirrors.subscribe();
     let are_ready = |mirrors: &BTreeMap<NodeId, Mirror>| {
         awaited.retain(|peer| !mirrors.get(peer).is_some_and(&is_ready));
         awaited.is_empty()
@@ -104,7 +105,8 @@ pub(super) async fn run(node: &Arc<Node>) {
 }
 
 async fn follow(node: Arc<Node>, peer: NodeId) {
-    let (mut position, mut failures) = (0, 0);
+    let mut position = 0;
+    let mut failures = 0;
     loop {
         let sent = Instant::now();
         let answer = peers::ask::<Page>(&node, peer, Question::Subscriptions(position)).await;
@@ -114,7 +116,8 @@ async fn follow(node: Arc<Node>, peer: NodeId) {
         }
         let pause = match answer {
             Ok(Some(page)) => {
-                (position, failures) = (page.position, 0);
+                position = page.position;
+                failures = 0;
                 update(&node, peer, |mirror| {
                     mirror.lease = Some(if page.has_more { sent } else { sent + LEASE });
                     page.apply(&mut mirror.counts);

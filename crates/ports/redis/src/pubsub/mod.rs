@@ -53,7 +53,8 @@ pub(crate) struct PubSub {
 
 /// Tells this node's subscribers that Sentinel mode names another node.
 pub(crate) fn announce_switch(node: &Node, text: String) {
-    let (mode, channel) = (Mode::Channel, topic::SWITCH_CHANNEL.into());
+    let mode = Mode::Channel;
+    let channel = topic::SWITCH_CHANNEL.into();
     node.pubsub.registry.read().broadcast(&message::Message { mode, channel, payload: text.into() });
 }
 

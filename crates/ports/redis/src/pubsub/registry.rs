@@ -106,8 +106,8 @@ impl Registry {
             let Some(slowest) = slowest else { break };
             slowest.fail(TOO_SLOW);
         }
-        let (rows, shared) =
-            (Interval::point(meta_key(key.unwrap_or(&message.channel))), Arc::new(self.unsent.force(message.bytes())));
+        let rows = Interval::point(meta_key(key.unwrap_or(&message.channel)));
+        let shared = Arc::new(self.unsent.force(message.bytes()));
         for (topic, subscribers) in self.matching(message) {
             for Subscriber { inbox, .. } in
                 subscribers.values().filter(|subscriber| subscriber.authorize(topic, source, &rows, key.is_some()))

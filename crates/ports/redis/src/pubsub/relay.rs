@@ -73,8 +73,10 @@ struct Relay {
 impl Relay {
     /// Returns when no subscriber depends on the feeds.
     async fn run(mut self, node: &Arc<Node>) {
-        let (pubsub, mut databases) = (&node.pubsub, node.databases.changed());
-        let (mut used, mut enforced) = (Instant::now(), Instant::now());
+        let pubsub = &node.pubsub;
+        let mut databases = node.databases.changed();
+        let mut used = Instant::now();
+        let mut enforced = Instant::now();
         loop {
             let requests = std::mem::take(&mut *pubsub.requests.waiting.lock());
             let checkpoint = Box::pin(self.checkpoint(node)).await;

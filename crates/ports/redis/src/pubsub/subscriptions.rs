@@ -62,7 +62,8 @@ impl Subscriptions {
     /// Takes the messages that have arrived, until they exceed `max_bytes`.
     fn take(&self, max_bytes: usize) -> Result<Vec<Reply>> {
         let Some((_, inbox)) = &self.link else { return Ok(Vec::new()) };
-        let (mut messages, mut bytes) = (Vec::new(), 0);
+        let mut messages = Vec::new();
+        let mut bytes = 0;
         for _ in 0..=inbox.count() {
             let Some(delivery) = inbox.pop()? else { break };
             if self.topics.get(&delivery.topic).is_some_and(|since| delivery.commit_ts > *since) {
@@ -79,7 +80,8 @@ impl Subscriptions {
 
     /// Registers topics. They deliver nothing until the caller sets their start timestamps.
     fn register(&mut self, node: &Node, topics: &BTreeSet<Topic>, subscriber: &Subscriber) -> Result<()> {
-        let (weight, mut registry) = (topics.iter().map(Topic::weight).sum::<usize>(), node.pubsub.registry.write());
+        let weight = topics.iter().map(Topic::weight).sum::<usize>();
+        let mut registry = node.pubsub.registry.write();
         if self.weight + weight > CONNECTION_WEIGHT || registry.weight + weight > NODE_WEIGHT {
             return Err(too_many());
         }
@@ -124,8 +126,11 @@ impl Drop for Subscriptions {
 
 pub(crate) async fn subscribe(client: &mut Client, names: Args<'_>, mode: Mode) -> Result<Reply> {
     let verb = ["subscribe", "ssubscribe", "psubscribe"][mode as usize];
-    let (node, session) = (Arc::clone(&client.node), client.session()?.clone());
-    let (mut added, mut replies, mut weight) = (BTreeSet::new(), Vec::new(), 0);
+    let node = Arc::clone(&client.node);
+    let session = client.session()?.clone();
+    let mut added = BTreeSet::new();
+    let mut replies = Vec::new();
+    let mut weight = 0;
     for name in names.rest() {
         let topic = Topic::new(mode, name)?;
         weight += topic.weight();
@@ -141,7 +146,9 @@ pub(crate) async fn subscribe(client: &mut Client, names: Args<'_>, mode: Mode) 
         checked.map_err(denied("read", "the channel", &topic.name))?;
     }
 
-    let (id, killed, this) = (client.entry.id, client.killed.clone(), &mut client.subscriptions);
+    let id = client.entry.id;
+    let killed = client.killed.clone();
+    let this = &mut client.subscriptions;
     let inbox = Arc::clone(&this.link.get_or_insert_with(|| (Arc::clone(&node), Inbox::new(id, killed))).1);
     let subscriber = Subscriber { inbox, caller: session.caller().clone(), keyspace, is_leaving: false };
     // Register before taking the timestamp, so that every message that commits after it finds the subscription.
@@ -153,7 +160,8 @@ pub(crate) async fn subscribe(client: &mut Client, names: Args<'_>, mode: Mode) 
 }
 
 pub(crate) async fn unsubscribe(client: &mut Client, names: Args<'_>, mode: Mode) -> Result<Reply> {
-    let (this, verb) = (&mut client.subscriptions, ["unsubscribe", "sunsubscribe", "punsubscribe"][mode as usize]);
+    let this = &mut client.subscriptions;
+    let verb = ["unsubscribe", "sunsubscribe", "punsubscribe"][mode as usize];
     let topics: Vec<_> = match names.rest() {
         [] => this.topics.keys().filter(|topic| topic.mode == mode).cloned().collect(),
         names => names.iter().map(|name| Topic { mode, name: name.clone() }).collect(),

@@ -120,8 +120,8 @@ mod tests {
             ("none", "brpop", "queue:default", SIDEKIQ, false),
             ("none", "brpop", "none", SIDEKIQ, false),
         ] {
-            let (coverage, names) =
-                (Coverage::new(setting.split(',')), Vec::from_iter(list.split(' ').map(Bytes::from)));
+            let coverage = Coverage::new(setting.split(','));
+            let names = Vec::from_iter(list.split(' ').map(Bytes::from));
             let (always, if_job) = coverage.select(command, names.iter(), REDIS_MORE_REDELIVERY);
             let is_recorded =
                 always.contains(&names[0]) || (if_job.contains(&names[0]) && is_job(&names[0], element.as_bytes()));

@@ -133,7 +133,8 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
         }
     }
     node.activate(store);
-    let (mut state, connection) = (client.deliveries.0.lock(), client.entry.id.cast_unsigned());
+    let mut state = client.deliveries.0.lock();
+    let connection = client.entry.id.cast_unsigned();
     let state = state.get_or_insert_with(|| State::new(node, connection));
     state.pops += 1;
     state.version = version;

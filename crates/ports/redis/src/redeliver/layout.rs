@@ -104,13 +104,17 @@ pub(crate) struct RecordKey<'a> {
 impl<'a> RecordKey<'a> {
     pub fn decode(key: &'a [u8]) -> Option<Self> {
         let (prefix, mut rest) = key.split_at(key.len().checked_sub(SUFFIX_BYTES)?);
-        let (connection, pop, index, end) = (rest.get_u64(), rest.get_u64(), rest.get_u32(), rest.get_u8());
+        let connection = rest.get_u64();
+        let pop = rest.get_u64();
+        let index = rest.get_u32();
+        let end = rest.get_u8();
         (end <= 1).then_some(Self { prefix, connection, pop, index, is_back: end == 1 })
     }
 
     pub fn encode(&self) -> Bytes {
-        let (connection, pop, index) =
-            (self.connection.to_be_bytes(), self.pop.to_be_bytes(), self.index.to_be_bytes());
+        let connection = self.connection.to_be_bytes();
+        let pop = self.pop.to_be_bytes();
+        let index = self.index.to_be_bytes();
         [self.prefix, &connection, &pop, &index, &[u8::from(self.is_back)]].concat().into()
     }
 }

@@ -44,7 +44,8 @@ impl Redelivery {
     }
 
     async fn keep_lease(&self, store: &Arc<Store>) {
-        let (owner, ttl_ms) = (self.owner(store), LEASE.as_millis() as u64);
+        let owner = self.owner(store);
+        let ttl_ms = LEASE.as_millis() as u64;
         loop {
             let renewal = run_job(store, Vec::new(), move |txn| {
                 Box::pin(ready(txn.put_for(lease_key(owner), Bytes::new(), ttl_ms)))
@@ -93,12 +94,14 @@ impl Redelivery {
 
     /// Reclaims the segments of this node or a dead one. Returns false if some need another attempt.
     pub(super) async fn reclaim(&self, store: &Arc<Store>, owner: u64) -> bool {
-        let (mut rest, mut failure) = (Some(index_of(owner)), None);
+        let mut rest = Some(index_of(owner));
+        let mut failure = None;
         while let Some(range) = rest.take() {
             match segments(store, range, PARALLEL).await {
                 Ok((page, next)) => {
                     let results = join_all(page.iter().map(|segment| self.reclaim_segment(store, segment))).await;
-                    (rest, failure) = (next, results.into_iter().find_map(Result::err).or(failure));
+                    rest = next;
+                    failure = results.into_iter().find_map(Result::err).or(failure);
                 }
                 Err(error) => failure = Some(error),
             }
@@ -109,7 +112,8 @@ impl Redelivery {
     async fn reclaim_segment(&self, store: &Arc<Store>, segment: &Segment) -> Result<()> {
         let is_own = segment.owner == self.owner(store);
         apply(store, segment, Step::Seal).await?;
-        let (mut rest, mut is_empty) = (Some(Interval::prefix(segment.prefix())), true);
+        let mut rest = Some(Interval::prefix(segment.prefix()));
+        let mut is_empty = true;
         while let Some(range) = rest {
             // Scan backwards, so that the element that was popped first is pushed last.
             let (rows, next) = page(store, range, true, PAGE_ROWS).await?;
@@ -119,7 +123,8 @@ impl Redelivery {
                 let count = apply(store, segment, Step::Return(orphans)).await?;
                 self.metrics.protocols.count_redelivered(if is_own { "connection" } else { "node" }, count);
             }
-            (rest, is_empty) = (next, is_empty && held.is_empty());
+            rest = next;
+            is_empty = is_empty && held.is_empty();
         }
         if is_empty {
             apply(store, segment, Step::Remove).await?;
@@ -150,7 +155,8 @@ pub(crate) async fn restore_index(store: &Arc<Store>, list: Bytes) -> Result<()>
 
 /// Polls the leases of the other owners that have segments. Returns how many polls in a row have missed each.
 async fn count_misses(store: &Arc<Store>, own: u64, before: &HashMap<u64, u32>) -> Result<HashMap<u64, u32>> {
-    let (mut rest, mut misses) = (Some(Interval::prefix(INDEX_PREFIX)), HashMap::new());
+    let mut rest = Some(Interval::prefix(INDEX_PREFIX));
+    let mut misses = HashMap::new();
     while let Some(range) = rest {
         let (first, next) = segments(store, range, 1).await?;
         rest = next;
@@ -172,9 +178,11 @@ async fn has_lease(store: &Store, owner: u64) -> Result<bool> {
 
 async fn apply(store: &Arc<Store>, segment: &Segment, step: Step) -> Result<usize> {
     // Queue with the list's commands, so that the step shares their commit instead of making it conflict.
-    let (writes, segment) = (vec![meta_key(&segment.list)], segment.clone());
+    let writes = vec![meta_key(&segment.list)];
+    let segment = segment.clone();
     run_job(store, writes, move |txn| {
-        let (step, segment) = (step.clone(), segment.clone());
+        let step = step.clone();
+        let segment = segment.clone();
         Box::pin(async move { step.apply(&mut Db::new(txn, &Context::default()), &segment).await.map_err(native) })
     })
     .await

@@ -168,7 +168,8 @@ impl Step {
 pub(super) async fn reindex(db: &mut Db<'_>, list: Bytes) -> Result<()> {
     let list = db.whole_name(list).await?;
     let key = |owner, id| Segment { owner, id, list: Bytes::new() }.index_key();
-    let (mut missing, mut rest) = (Directory::open(db, &list).await?.entries, Some(Interval::prefix(INDEX_PREFIX)));
+    let mut missing = Directory::open(db, &list).await?.entries;
+    let mut rest = Some(Interval::prefix(INDEX_PREFIX));
     // The directory does not name the owner of a sealed segment, so try each owner in the index.
     while let Some(range) = rest.take().filter(|_| !missing.is_empty()) {
         let Some(first) = db.txn.keys(range, 1).await?.pop() else { break };
@@ -183,7 +184,8 @@ pub(super) async fn reindex(db: &mut Db<'_>, list: Bytes) -> Result<()> {
 
 /// Moves records into their list. If that creates the list, it gets `expire_at`.
 async fn push_back(db: &mut Db<'_>, name: &Bytes, keys: Vec<Bytes>, expire_at: Option<u64>) -> Result<usize> {
-    let (rows, mut elements) = (db.txn.get_many(&keys).await?, Vec::new());
+    let rows = db.txn.get_many(&keys).await?;
+    let mut elements = Vec::new();
     for (key, row) in keys.into_iter().zip(rows) {
         // Another node may have returned it since the scan, or its connection may have cleared it.
         let Some(row) = row else { continue };

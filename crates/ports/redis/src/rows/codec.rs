@@ -45,8 +45,10 @@ pub(super) fn put_extents(out: &mut Vec<u8>, extents: &Extents) {
 pub(super) fn take_extents(input: &mut Bytes) -> Option<Extents> {
     let mut extents = Extents { all: Vec::new(), has_gaps: input.try_get_u8().ok()? != 0 };
     while !input.is_empty() {
-        let (low, high) = (take_bytes(input)?, take_bytes(input)?);
-        let (live, deleted) = (take_integer(input)?, take_integer(input)?);
+        let low = take_bytes(input)?;
+        let high = take_bytes(input)?;
+        let live = take_integer(input)?;
+        let deleted = take_integer(input)?;
         let is_in_order = low <= high && extents.all.last().is_none_or(|last| last.high < low);
         if !is_in_order || live == 0 || live.max(deleted) > MAX_COUNT {
             return None;

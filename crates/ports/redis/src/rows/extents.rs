@@ -83,7 +83,8 @@ impl Extents {
     pub fn delete(&mut self, element: &[u8]) -> bool {
         let Ok(index) = self.find(element) else { return false };
         let extent = &mut self.all[index];
-        (extent.live, extent.deleted) = (extent.live - 1, extent.deleted + 1);
+        extent.live -= 1;
+        extent.deleted += 1;
         if extent.live == 0 {
             self.all.remove(index);
         }
@@ -117,7 +118,9 @@ impl Extents {
     fn merge_down(&mut self, index: usize) {
         let upper = self.all.remove(index);
         let lower = &mut self.all[index - 1];
-        (lower.high, lower.live, lower.deleted) = (upper.high, lower.live + upper.live, lower.deleted + upper.deleted);
+        lower.high = upper.high;
+        lower.live += upper.live;
+        lower.deleted += upper.deleted;
     }
 }
 
@@ -128,10 +131,12 @@ fn bound(element: &[u8]) -> &[u8] {
 /// The difference of two bounds, which are read as fractions in base 256.
 fn distance(low: &[u8], high: &[u8]) -> Vec<u8> {
     let digit = |bound: &[u8], index| i16::from(bound.get(index).copied().unwrap_or(0u8));
-    let (mut digits, mut borrow) = (vec![0; low.len().max(high.len())], 0);
+    let mut digits = vec![0; low.len().max(high.len())];
+    let mut borrow = 0;
     for (index, result) in digits.iter_mut().enumerate().rev() {
         let difference = digit(high, index) - digit(low, index) - borrow;
-        (*result, borrow) = (difference as u8, i16::from(difference < 0));
+        *result = difference as u8;
+        borrow = i16::from(difference < 0);
     }
     digits
 }

@@ -13,7 +13,8 @@ use crate::redeliver::layout::{RecordKey, Segment, decode_directory, encode_dire
 /// If a collection does not survive a round trip.
 pub fn meta(bytes: &[u8]) -> bool {
     if let Some(row) = bytes.strip_prefix(b"RANK") {
-        let (node, log) = (index::Node::decode(row.to_vec().into()), index::decode_log(row.to_vec().into()));
+        let node = index::Node::decode(row.to_vec().into());
+        let log = index::decode_log(row.to_vec().into());
         assert_eq!(node.as_ref().and_then(|node| index::Node::decode(node.encode())), node);
         assert!(log.as_deref().and_then(index::encode_log).is_none_or(|row| index::decode_log(row) == log));
         return node.is_some() || log.is_some();
@@ -37,7 +38,8 @@ pub fn metas() -> Vec<Vec<u8>> {
     let list = b"\x13\x02\0\x80\x0112345678\x01\x01a\x02bc\xac\x02\x07";
     let set = b"\x32\x0012345678\x80\x02\x09\0\x01\x01a\x02bc\xac\x02\x07";
     let branch = b"NODENODE\0\x01abcdefgh\0\x01a\x01b\x02\0";
-    let (node, log) = (b"RANK\0\x40\0\x01s\x07\0", b"RANK\x01\x01a\x02\x01b\0");
+    let node = b"RANK\0\x40\0\x01s\x07\0";
+    let log = b"RANK\x01\x01a\x02\x01b\0";
     vec![
         b"\0ab".to_vec(),
         b"\x01\0\0\x01v\x02ab\0".to_vec(),

@@ -23,7 +23,8 @@ pub(crate) struct KeySummary {
 
 impl KeySummary {
     fn of(row: Row) -> Self {
-        let (expire_at, meta) = (row.expire_at.map(|at| at.physical().unix_ms()), decode(row).ok());
+        let expire_at = row.expire_at.map(|at| at.physical().unix_ms());
+        let meta = decode(row).ok();
         let kind = meta.as_ref().map(KeyMeta::kind);
         Self { kind, expire_at, generation: meta.and_then(|meta| meta.generation().ok()?) }
     }
@@ -76,7 +77,8 @@ impl Db<'_> {
     /// Reads the types and generations of many keys, in chunks, so that their values need not fit in memory together.
     /// With `validate`, the keys join the read set.
     pub async fn summaries(&mut self, names: &[Bytes], validate: bool) -> Result<Vec<Option<KeySummary>>> {
-        let (mut summaries, mut chunk) = (Vec::new(), CHUNK_KEYS);
+        let mut summaries = Vec::new();
+        let mut chunk = CHUNK_KEYS;
         while summaries.len() < names.len() {
             let keys = self.locate_all(&names[summaries.len()..names.len().min(summaries.len() + chunk)]).await?;
             let savepoint = self.txn.savepoint();

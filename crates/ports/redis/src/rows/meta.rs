@@ -163,7 +163,8 @@ fn decode_collection(input: &mut Bytes, tag: u8) -> Option<(TypeState, Elements)
     let mut tree = Tree::new(input.try_get_u64().ok()?.to_be_bytes());
     if tag & EXTENDED != 0 {
         tree.width = Some(usize::try_from(take_integer(input)?).ok()?).filter(|width| *width > 0);
-        (tree.deletions, tree.is_trimmed) = (take_integer(input)?, take_integer(input)? != 0);
+        tree.deletions = take_integer(input)?;
+        tree.is_trimmed = take_integer(input)? != 0;
     }
     tree.extents = take_extents(input)?;
     Some((type_state, Elements::Rows(tree)))

@@ -115,10 +115,12 @@ impl Db<'_> {
     }
 
     async fn locate_long(&mut self, name: &[u8]) -> Result<Location> {
-        let (keys, savepoint) = ([meta_key(name), plain_key(name)], self.txn.savepoint());
+        let keys = [meta_key(name), plain_key(name)];
+        let savepoint = self.txn.savepoint();
         let rows = self.txn.get_many(&keys).await;
         self.txn.release(savepoint);
-        let (rows, [short, plain]) = (rows?, keys);
+        let rows = rows?;
+        let [short, plain] = keys;
         Ok(match rows[0].is_some() || rows[1].is_none() {
             true => Location { key: short, name: Some(Bytes::copy_from_slice(name)) },
             false => Location { key: plain, name: None },

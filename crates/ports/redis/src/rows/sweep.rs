@@ -71,10 +71,13 @@ fn trimmed(key: &[u8], meta: Bytes, key_bytes: usize) -> Vec<Interval> {
 /// Deletes the rows that trims have left in a live collection, at a duty cycle of 50%. The scans are separate jobs, so
 /// that only the deletions delay the key's commands.
 async fn prune(store: &Arc<Store>, key: Bytes, meta: Bytes) -> Result<()> {
-    let (session, limits) = (store.attachment().background(), store.attachment().limits());
-    let (mut ranges, page_rows) = (trimmed(&key, meta, limits.key_bytes), PAGE_ROWS.min(limits.txn_mutations));
+    let session = store.attachment().background();
+    let limits = store.attachment().limits();
+    let mut ranges = trimmed(&key, meta, limits.key_bytes);
+    let page_rows = PAGE_ROWS.min(limits.txn_mutations);
     while let Some(range) = ranges.pop() {
-        let (started, key) = (Instant::now(), key.clone());
+        let started = Instant::now();
+        let key = key.clone();
         let list = Job::from_fn(vec![], vec![], move |txn| Box::pin(txn.key_page(range.clone(), false, page_rows)));
         let (rows, rest) = store.run_one(&session, list).await?.output;
         if !rows.is_empty() {

@@ -24,7 +24,9 @@ async fn a_map_equals_its_model_while_it_grows_and_shrinks() {
     // With the padding, neighbouring elements differ only beyond the bytes that an extent's bound keeps.
     for (seed, kind, padding) in [(1, Kind::Hash, 0), (2, Kind::SortedSet, 0), (3, Kind::SortedSet, 200)] {
         let element = |random: &mut SmallRng| {
-            let (order, group, last) = (random.random_range(254..=255), random.random(), random.random_range(0..4));
+            let order = random.random_range(254..=255);
+            let group = random.random();
+            let last = random.random_range(0..4);
             [order, group].into_iter().chain(vec![255u8; padding]).chain([last]).collect()
         };
         compare_with_model(seed, kind, 3_000, element).await;
@@ -50,7 +52,8 @@ async fn long_elements_keep_their_order_wherever_they_differ_or_end() {
 }
 
 async fn compare_with_model(seed: u64, kind: Kind, turns: usize, draw: impl Fn(&mut SmallRng) -> Bytes) {
-    let (db, mut model) = (&mut empty_db(), BTreeMap::<Bytes, Bytes>::new());
+    let db = &mut empty_db();
+    let mut model = BTreeMap::<Bytes, Bytes>::new();
     let mut random = SmallRng::seed_from_u64(seed);
     for turn in 0..turns {
         let [element, start, end] = [(); 3].map(|()| draw(&mut random));
@@ -70,7 +73,9 @@ async fn compare_with_model(seed: u64, kind: Kind, turns: usize, draw: impl Fn(&
         let span = if turn % 10 == 0 { Span::all() } else { Span { start, end: Some(end) } };
         let mut expected: Vec<_> = model.iter().filter(|(element, _)| span.contains(element)).collect();
         assert_eq!(map.count(db, &span).await.unwrap(), expected.len() as u64);
-        let (reverse, skip, limit) = (random.random(), random.random_range(0..3), random.random_range(0..20));
+        let reverse = random.random();
+        let skip = random.random_range(0..3);
+        let limit = random.random_range(0..20);
         if reverse {
             expected.reverse();
         }

@@ -53,7 +53,8 @@ impl Scripts {
 impl Generations {
     fn insert(&mut self, name: &[u8], entry: Entry) {
         if self.young_bytes >= GENERATION_BYTES {
-            (self.old, self.young_bytes) = (std::mem::take(&mut self.young), 0);
+            self.old = std::mem::take(&mut self.young);
+            self.young_bytes = 0;
         }
         self.old.remove(name);
         let bytes = ENTRY_BYTES + entry.source.len();
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn only_unused_scripts_are_evicted_and_only_stored_ones_expire() {
-        let (scripts, now) = (Scripts::default(), Instant::now());
+        let scripts = Scripts::default();
+        let now = Instant::now();
         scripts.insert(b"stored", b"", Some(now));
         assert!(scripts.get(b"stored", now).is_some() && scripts.get(b"stored", now + STORED_LIFETIME).is_none());
         for name in 0..12 {

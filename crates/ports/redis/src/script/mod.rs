@@ -106,7 +106,9 @@ async fn find(client: &Client, name: &[u8]) -> Result<Option<Bytes>> {
     if name.len() != NAME_BYTES {
         return Ok(None);
     }
-    let (name, now, scripts) = (name.to_ascii_lowercase(), Instant::now(), &client.node.scripts);
+    let name = name.to_ascii_lowercase();
+    let now = Instant::now();
+    let scripts = &client.node.scripts;
     if let Some(source) = scripts.get(&name, now) {
         return Ok(Some(source));
     }
@@ -116,7 +118,9 @@ async fn find(client: &Client, name: &[u8]) -> Result<Option<Bytes>> {
 
 async fn load(client: &Client, source: &Bytes) -> Result<Reply> {
     validate(source.clone()).await?;
-    let (name, store, session) = (sha1_hex(source), client.node.databases.first().await?, client.session()?);
+    let name = sha1_hex(source);
+    let store = client.node.databases.first().await?;
+    let session = client.session()?;
     let key = row_key(name.as_bytes());
     if store.get(session, key.clone()).await?.is_none() {
         let keyspace = store.attachment().id();

@@ -59,7 +59,8 @@ impl Pool {
 
 impl Worker {
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce(&mut Sandbox) -> T + Send + 'static) -> T {
-        let (tasks, (done, output)) = (self.tasks.clone(), tokio::sync::oneshot::channel());
+        let tasks = self.tasks.clone();
+        let (done, output) = tokio::sync::oneshot::channel();
         let task = move |sandbox: &mut Sandbox| {
             let output = work(sandbox);
             self.pool.idle.lock().push(self.tasks);

@@ -61,20 +61,28 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
     let node = db.context.node.as_ref().filter(|_| db.txn.is_large());
     let large_cpu = node.map(|node| node.config.lua.time_limit);
     let (pool, limit) = large_cpu.map_or((&pool::ORDINARY, TIME_LIMIT), |cpu| (&pool::LARGE, cpu * LARGE_TIME_FACTOR));
-    let (deadline, limit) = (Instant::now() + limit, (limit, large_cpu.is_some()));
+    let deadline = Instant::now() + limit;
+    let limit = (limit, large_cpu.is_some());
     let worker = timeout_at(deadline, pool.acquire()).await.map_err(|_| timed_out(limit))??;
     // The script's thread borrows the transaction, which saves two thread switches for each command. This
     // future is only ever dropped together with its transaction, as when the runtime stops.
     let lent = Arc::new(Mutex::new(std::mem::take(db.txn)));
-    let (txn, context, runtime) = (Arc::clone(&lent), db.context.clone(), Handle::current());
+    let txn = Arc::clone(&lent);
+    let context = db.context.clone();
+    let runtime = Handle::current();
     let dropped = CancellationToken::new();
     let _guard = dropped.clone().drop_guard();
     let work = worker.run(move |sandbox| {
-        let (started, mut commands, mut failure, mut time) = (Instant::now(), 0, None, None);
+        let started = Instant::now();
+        let mut commands = 0;
+        let mut failure = None;
+        let mut time = None;
         let mut host = |command: &[Bytes], resp3| {
-            let (mut txn, now) = (txn.blocking_lock(), Instant::now());
+            let mut txn = txn.blocking_lock();
+            let now = Instant::now();
             let mut db = Db::new(&mut txn, &context);
-            (db.resp3, commands) = (resp3, commands + 1);
+            db.resp3 = resp3;
+            commands += 1;
             let result = if now >= deadline {
                 Err(timed_out(limit))
             } else if large_cpu.is_none() && commands > MANY_COMMANDS && now - started > LONG_RUN {

@@ -34,7 +34,9 @@ pub(crate) async fn role(_: &mut Client, _: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn sentinel(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
-    let (given, subcommand, node) = (args, args.word().ok_or(Error::SYNTAX)?, &*client.node);
+    let given = args;
+    let subcommand = args.word().ok_or(Error::SYNTAX)?;
+    let node = &*client.node;
     match (subcommand.as_str(), args.len()) {
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
         ("myid", 0) => Ok(Reply::bulk(run_id(node, node.config.node.id))),
@@ -99,7 +101,8 @@ fn others(node: &Node) -> Vec<Member> {
 }
 
 fn master(node: &Node, choice: &Choice) -> Reply {
-    let (epoch, others) = (choice.epoch.to_string(), others(node).len().to_string());
+    let epoch = choice.epoch.to_string();
+    let others = others(node).len().to_string();
     let fields = [
         ("flags", "master"),
         ("role-reported", "master"),
@@ -112,7 +115,8 @@ fn master(node: &Node, choice: &Choice) -> Reply {
 }
 
 fn peer(node: &Node, member: &Member) -> Reply {
-    let (id, flags) = (run_id(node, member.id), if member.is_up() { "sentinel" } else { "s_down,sentinel" });
+    let id = run_id(node, member.id);
+    let flags = if member.is_up() { "sentinel" } else { "s_down,sentinel" };
     describe(&id, &member.address, &id, &[("flags", flags)])
 }
 

@@ -44,7 +44,9 @@ impl Sentinel {
 
 /// Never returns.
 pub(crate) async fn run(node: &Node) {
-    let (me, mut ports, mut load) = (node.config.node.id, Vec::new(), 0);
+    let me = node.config.node.id;
+    let mut ports = Vec::new();
+    let mut load = 0;
     for round in 0..u64::MAX {
         let next = Instant::now() + ROUND;
         if let Ok(Ok(current)) = timeout(TIMEOUT, node.host.advertised()).await {
@@ -59,7 +61,10 @@ pub(crate) async fn run(node: &Node) {
             Ok(()) if node.host.is_ready() => Health::Ready,
             Ok(()) => Health::Degraded,
         };
-        update(node, |view| (view.own.load, view.own.health) = (load, health.into()));
+        update(node, |view| {
+            view.own.load = load;
+            view.own.health = health.into();
+        });
         let members =
             ports.iter().map(|(id, address)| Member { id: *id, address: address.clone(), report: Report::default() });
         let members = exchange(node, members.collect()).await;

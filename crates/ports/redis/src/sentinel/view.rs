@@ -94,14 +94,16 @@ impl View {
     pub fn adopt(&mut self, choice: Option<&Choice>) {
         if choice > self.own.choice.as_ref() {
             self.cooldown = if self.own.is_used && self.own.choice.is_some() { COOLDOWN_ROUNDS } else { 0 };
-            (self.own.choice, self.switch_reason) = (choice.cloned(), None);
+            self.own.choice = choice.cloned();
+            self.switch_reason = None;
         }
     }
 
     /// Records the reports of one round.
     pub fn observe(&mut self, members: Vec<Member>) {
         members.iter().for_each(|member| self.merge(&member.report));
-        (self.members, self.cooldown) = (members, self.cooldown.saturating_sub(1));
+        self.members = members;
+        self.cooldown = self.cooldown.saturating_sub(1);
         self.own.reaches_choice = self.chosen().is_some();
         let rounds = |switch_reason| {
             self.switch_reason
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn one_broken_link_changes_nothing_and_load_waits_for_the_cooldown() {
-        let (mut view, mut cut) = (naming_node_1(true), members([(Down, 0), (Ready, 0), (Ready, 0)]));
+        let mut view = naming_node_1(true);
+        let mut cut = members([(Down, 0), (Ready, 0), (Ready, 0)]);
         cut[2].report.reaches_choice = true;
         assert_eq!(next_switch(&mut view, 2, &cut), None);
         cut[2].report.reaches_choice = false;

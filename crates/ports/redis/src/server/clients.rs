@@ -37,7 +37,9 @@ const HELP: [&str; 14] = [
 ];
 
 pub(crate) async fn client(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
-    let (given, subcommand, entry) = (args, args.word().ok_or(Error::SYNTAX)?, &client.entry);
+    let given = args;
+    let subcommand = args.word().ok_or(Error::SYNTAX)?;
+    let entry = &client.entry;
     match (subcommand.as_str(), args.len()) {
         ("getname", 0) => {
             Ok(Some(entry.status.lock().name.clone()).filter(|name| !name.is_empty()).map(Reply::bulk).into())
@@ -127,7 +129,9 @@ pub(crate) async fn find_one(node: &Node, id: i64) -> Result<Found> {
 }
 
 async fn list(client: &Client, mut args: Args<'_>) -> Result<Reply> {
-    let (mut ids, mut has_type, caller) = (Vec::new(), None, client.session()?.caller());
+    let mut ids = Vec::new();
+    let mut has_type = None;
+    let caller = client.session()?.caller();
     if args.len() == 2 && args.flag("type") {
         has_type = Some(type_filter(args.next()?)?);
     } else if args.len() >= 2 && args.flag("id") {
@@ -154,7 +158,12 @@ fn type_filter(name: &[u8]) -> Result<fn(&Listed) -> bool> {
 
 /// The connections that match all filters of `CLIENT KILL`.
 async fn filtered(client: &Client, mut args: Args<'_>) -> Result<Found> {
-    let (mut id, mut remote, mut local, mut user, mut has_type, mut skips_own) = (None, None, None, None, None, true);
+    let mut id = None;
+    let mut remote = None;
+    let mut local = None;
+    let mut user = None;
+    let mut has_type = None;
+    let mut skips_own = true;
     while let Some(filter) = args.word() {
         match filter.as_str() {
             "id" => id = Some(args.at_least(1, "client-id should be greater than 0")? as i64),

@@ -93,21 +93,30 @@ async fn serve(node: &Node, index: u8, state: &watch::Sender<State>) {
             tracing::debug!(database = index, ?error, "cannot count the keys");
             RETRY
         });
-        state.send_modify(|state| (state.is_counting, state.due) = (false, Some(Instant::now() + rest)));
+        state.send_modify(|state| {
+            state.is_counting = false;
+            state.due = Some(Instant::now() + rest);
+        });
     }
 }
 
 /// Counts the keys of a database, and returns how long to cache the result. Each page has its own snapshot.
 async fn count(node: &Node, index: u8, state: &watch::Sender<State>) -> Result<Duration> {
     let Some(store) = node.databases.existing(index).await? else { return Ok(RETRY) };
-    let (session, mut tally, mut busy) = (store.attachment().background(), Tally::default(), Duration::ZERO);
-    let (reader, mut rest) = (session.reader(store.attachment().id(), None), Some(rows::with_prefix(b"")));
+    let session = store.attachment().background();
+    let mut tally = Tally::default();
+    let mut busy = Duration::ZERO;
+    let reader = session.reader(store.attachment().id(), None);
+    let mut rest = Some(rows::with_prefix(b""));
     while let Some(range) = rest.take() {
-        let (mut scan, began) = (reader.scan(range.clone()), Instant::now());
-        (scan.keys_only, scan.limits.rows) = (true, PAGE_ROWS);
+        let mut scan = reader.scan(range.clone());
+        let began = Instant::now();
+        scan.keys_only = true;
+        scan.limits.rows = PAGE_ROWS;
         let page = reader.page(&mut scan).await?;
         // Cap each page's time, so that a wait for an election does not delay the next count.
-        (busy, tally.pages) = (busy + began.elapsed().min(WAIT), tally.pages + 1);
+        busy += began.elapsed().min(WAIT);
+        tally.pages += 1;
         for row in page.entries.iter().filter(|row| rows::name_of(&row.key).is_some()) {
             // A postponed row is stored beyond its expiry.
             let expire_at = Row::from(row.version.clone()).expire_at;

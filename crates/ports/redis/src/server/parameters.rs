@@ -70,7 +70,8 @@ fn fixed_parameters(node: &Node) -> [FixedParameter; 13] {
 }
 
 pub(crate) async fn config(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
-    let (given, subcommand) = (args, args.word().ok_or(Error::SYNTAX)?);
+    let given = args;
+    let subcommand = args.word().ok_or(Error::SYNTAX)?;
     match (subcommand.as_str(), args.len()) {
         ("get", 1..) => get(&client.node, client.session()?.slow_log(), &args).await,
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
@@ -102,7 +103,9 @@ async fn get(node: &Node, log: &SlowLog, patterns: &[Bytes]) -> Result<Reply> {
 
 /// Changes all parameters or none.
 async fn set(client: &Client, mut args: Args<'_>) -> Result<Reply> {
-    let (fixed_parameters, mut threshold, mut capacity) = (fixed_parameters(&client.node), None, None);
+    let fixed_parameters = fixed_parameters(&client.node);
+    let mut threshold = None;
+    let mut capacity = None;
     let mut flags = None;
     while let Some(name) = args.word() {
         let value = args.next()?;

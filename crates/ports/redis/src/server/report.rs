@@ -42,9 +42,13 @@ pub(crate) async fn report(node: &Node, session: &Session, is_sentinel: bool, ar
 fn server(node: &Node, is_sentinel: bool) -> String {
     let redis_version = node.config.redis.version.as_str();
     let mode = if is_sentinel { "sentinel" } else { "standalone" };
-    let (version, cluster, uptime) =
-        (env!("CARGO_PKG_VERSION"), node.config.cluster.id, node.started.elapsed().as_secs());
-    let (id, bits, port, days) = (node.config.node.id, usize::BITS, node.port(), uptime / 86_400);
+    let version = env!("CARGO_PKG_VERSION");
+    let cluster = node.config.cluster.id;
+    let uptime = node.started.elapsed().as_secs();
+    let id = node.config.node.id;
+    let bits = usize::BITS;
+    let port = node.port();
+    let days = uptime / 86_400;
     let keyspace =
         node.config.redis.keyspace.as_ref().map_or(drover_types::protocols::REDIS.name, |name| name.as_str());
     format!(
@@ -55,7 +59,8 @@ fn server(node: &Node, is_sentinel: bool) -> String {
 }
 
 fn clients(node: &Node, _: bool) -> String {
-    let (entries, limit) = (node.clients.open(), node.host.max_clients());
+    let entries = node.clients.open();
+    let limit = node.host.max_clients();
     let blocked = entries.iter().filter(|entry| entry.is_blocked()).count();
     format!("connected_clients:{}\nmaxclients:{limit}\nblocked_clients:{blocked}\n", entries.len())
 }

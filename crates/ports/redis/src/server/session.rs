@@ -50,7 +50,8 @@ pub(crate) async fn hello(client: &mut Client, mut args: Args<'_>) -> Result<Rep
         Some(Ok(_)) => return Err(Error::fixed("NOPROTO unsupported protocol version")),
         Some(Err(_)) => return Err(Error::new("Protocol version is not an integer or out of range")),
     };
-    let (mut credentials, mut name) = (None, None);
+    let mut credentials = None;
+    let mut name = None;
     while !args.is_empty() {
         if args.len() > 2 && args.flag("auth") {
             credentials = Some((args.next()?, args.next()?));

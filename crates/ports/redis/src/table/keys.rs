@@ -79,7 +79,8 @@ impl Place {
             Self::Pairs => 1..command.len(),
             Self::Counted(at) => at + 1..usize::try_from(parse_integer(command.get(at)?)?).ok()?.checked_add(at + 1)?,
             Self::Stored => {
-                let (mut options, mut target) = (Args(command.get(2..)?), None);
+                let mut options = Args(command.get(2..)?);
+                let mut target = None;
                 while let Some(option) = options.word() {
                     if option == "store" {
                         target = Some(command.len() - options.len());

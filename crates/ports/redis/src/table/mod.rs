@@ -95,7 +95,8 @@ impl Spec {
 
     /// The metadata rows that `command` only reads, and those that it may write.
     pub fn rows(&self, command: &[Bytes]) -> (Vec<Bytes>, Vec<Bytes>) {
-        let (mut reads, mut writes) = (Vec::new(), Vec::new());
+        let mut reads = Vec::new();
+        let mut writes = Vec::new();
         for (name, access) in self.keys(command) {
             if access.writes() { writes.push(meta_key(name)) } else { reads.push(meta_key(name)) }
         }

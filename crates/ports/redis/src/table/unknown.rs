@@ -33,7 +33,8 @@ pub(crate) fn unsupported_feature(name: &[u8]) -> Option<&'static str> {
 /// The error for an unknown command. It always starts as Redis's does, because clients match that text to fall back to
 /// another command.
 pub(super) fn error(name: &[u8], args: &[Bytes]) -> Error {
-    let (feature, name) = (unsupported_feature(name), quoted(name));
+    let feature = unsupported_feature(name);
+    let name = quoted(name);
     if let Some(feature) = feature {
         return Error::new(format_args!("unknown command '{name}', because Drover does not support {feature}"));
     }

@@ -74,14 +74,17 @@ pub(super) async fn activate(client: &mut Client, prefixes: Vec<Bytes>) {
         if prefixes.is_empty() { Timestamp::ZERO } else { feed::timestamp(&client.node).await.unwrap_or_default() };
     client.tracking.is_active = true;
     client.update_tracker();
-    let (tracking, id) = (&client.node.tracking, client.entry.id);
+    let tracking = &client.node.tracking;
+    let id = client.entry.id;
     prefixes.into_iter().for_each(|prefix| tracking.table.lock().add_prefix(id, prefix, since));
     tracking.wanted.notify_one();
     client.killed.run_until_cancelled(tracking.is_running.subscribe().wait_for(|is_running| *is_running)).await;
 }
 
 pub(crate) async fn tracking(client: &mut Client, mut args: Args<'_>) -> Result<Reply> {
-    let (switch, mut redirect, mut prefixes) = (args.word(), None, Vec::new());
+    let switch = args.word();
+    let mut redirect = None;
+    let mut prefixes = Vec::new();
     let [mut bcast, mut optin, mut optout, mut noloop] = [false; 4];
     while let Some(option) = args.word() {
         match option.as_str() {
@@ -108,7 +111,8 @@ pub(crate) async fn tracking(client: &mut Client, mut args: Args<'_>) -> Result<
     settings.prefixes.extend(prefixes.iter().cloned());
     settings.prefixes.sort();
     settings.is_caching &= settings.mode == Some(mode);
-    (settings.mode, settings.is_noloop) = (Some(mode), noloop);
+    settings.mode = Some(mode);
+    settings.is_noloop = noloop;
     // The previous redirection must last until the table has stopped using it.
     let _previous = std::mem::replace(&mut settings.redirect, redirect);
     client.update_tracker();
@@ -143,8 +147,9 @@ fn check_prefixes(existing: &[Bytes], added: &[Bytes]) -> Result<()> {
     for (at, prefix) in added.iter().enumerate() {
         for (others, which) in [(existing, "an existing"), (&added[at + 1..], "another provided")] {
             if let Some(other) = others.iter().find(|other| other.starts_with(prefix) || prefix.starts_with(other)) {
-                let (prefix, other, rule) =
-                    (quoted(prefix), quoted(other), "Prefixes for a single client must not overlap");
+                let prefix = quoted(prefix);
+                let other = quoted(other);
+                let rule = "Prefixes for a single client must not overlap";
                 return Err(Error::new(format_args!(
                     "Prefix '{prefix}' overlaps with {which} prefix '{other}'. {rule}."
                 )));

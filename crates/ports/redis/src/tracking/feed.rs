@@ -51,7 +51,8 @@ async fn follow(node: &Node) -> Result<()> {
     }
     let starting = async { tokio::try_join!(timestamp(node), node.databases.refresh()) };
     let (start, ()) = timeout(TIMEOUT, starting).await.map_err(|_| BEHIND)??;
-    let (mut attached, stores) = (node.databases.changed(), node.databases.known());
+    let mut attached = node.databases.changed();
+    let stores = node.databases.known();
     {
         let mut table = node.tracking.table.lock();
         // After an interruption, a client in `BCAST` mode may have cached more since its flush.
@@ -124,7 +125,9 @@ async fn follow_database(node: &Node, db: u8, store: &Store, start: Timestamp) -
 
 async fn watch(node: &Node, db: u8, store: &Store, start: Timestamp) -> Result<!> {
     let mut request = WatchRequest::range(with_prefix(b""));
-    (request.keyspace, request.after, request.progress) = (store.attachment().id(), Some(start), Some(PROGRESS));
+    request.keyspace = store.attachment().id();
+    request.after = Some(start);
+    request.progress = Some(PROGRESS);
     let mut updates = store.attachment().background().open_watch(request, None).await?;
     loop {
         tokio::task::consume_budget().await;
@@ -148,7 +151,8 @@ async fn scan(node: &Node, db: u8, store: &Store) -> Result<!> {
         };
         let reader = session.reader(store.attachment().id(), None).at(at);
         let mut request = reader.scan(range.clone());
-        (request.keys_only, request.limits.rows) = (true, 1024);
+        request.keys_only = true;
+        request.limits.rows = 1024;
         let page = reader.page(&mut request).await?;
         let mut table = node.tracking.table.lock();
         for entry in page.entries {

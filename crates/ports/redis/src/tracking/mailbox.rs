@@ -36,7 +36,10 @@ impl Mailbox {
                 pending.bytes += size_of::<Bytes>() + name.len();
                 pending.names.push(name);
             }
-            None => (pending.names, pending.flushes) = (Vec::new(), true),
+            None => {
+                pending.names = Vec::new();
+                pending.flushes = true;
+            }
         }
         self.changed.notify_one();
     }

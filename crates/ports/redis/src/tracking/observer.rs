@@ -58,7 +58,8 @@ impl Observer {
 
     /// Notes a command that has run since `start`. The commands of a script come here one by one.
     pub async fn note(&self, db: &mut Db<'_>, spec: &Spec, command: &[Bytes], start: &Savepoint) -> Result<()> {
-        let (snapshot, is_read) = (db.txn.now(), self.tracks_reads && !spec.is_write());
+        let snapshot = db.txn.now();
+        let is_read = self.tracks_reads && !spec.is_write();
         self.step.lock().snapshots.insert(snapshot);
         if spec.has(Flag::Script) {
             self.step.lock().has_script = true;
@@ -74,13 +75,15 @@ impl Observer {
             let savepoint = db.txn.savepoint();
             let row = db.txn.peek(&stored).await;
             db.txn.release(savepoint);
-            let (row, key, mut step) = (row?, meta_key(name), self.step.lock());
+            let row = row?;
+            let key = meta_key(name);
+            let mut step = self.step.lock();
             step.bytes += if step.notes.contains_key(&key) { 0 } else { weight(name) };
             let note = step.notes.entry(key.clone()).or_default();
             note.is_written_after_read |= is_written && note.read.is_some();
             note.read = is_read.then(|| (Bytes::copy_from_slice(name), snapshot)).or(note.read.take());
-            (note.is_written, note.expire_at) =
-                (note.is_written || is_written, row.as_ref().and_then(|row| row.expire_at));
+            note.is_written = note.is_written || is_written;
+            note.expire_at = row.as_ref().and_then(|row| row.expire_at);
             // A commit may hold other clients' writes too. A later one changes the digest if the row has the whole value.
             let is_alone = is_written && !db.txn.was_written_before_job(&stored);
             if self.skips_writes && is_alone && row.as_ref().is_none_or(is_inline) {
@@ -96,7 +99,8 @@ impl Observer {
 /// Prepares a tracking connection for the step that starts with `command`.
 pub(crate) async fn begin(client: &mut Client, command: &[Bytes]) {
     let is = |at: usize, word: &str| command.get(at).is_some_and(|given| given.eq_ignore_ascii_case(word.as_bytes()));
-    let (settings, is_queued) = (&mut client.tracking, client.multi.queued().is_some());
+    let settings = &mut client.tracking;
+    let is_queued = client.multi.queued().is_some();
     // `EXEC` runs `CLIENT CACHING` after the reads that it is meant for.
     settings.is_caching |= is_queued && settings.mode == Some(Mode::OptIn) && is(0, "client") && is(1, "caching");
     let tracks_reads = (settings.mode == Some(Mode::OptIn)) == settings.is_caching;
@@ -105,7 +109,10 @@ pub(crate) async fn begin(client: &mut Client, command: &[Bytes]) {
         activate(client, Vec::new()).await;
     }
     if client.tracking.is_active {
-        let (node, id, db, step) = (Arc::clone(&client.node), client.entry.id, client.db, Mutex::default());
+        let node = Arc::clone(&client.node);
+        let id = client.entry.id;
+        let db = client.db;
+        let step = Mutex::default();
         let epoch = node.tracking.table.lock().epoch;
         client.tracking.observer = Some(Arc::new(Observer { node, id, db, epoch, tracks_reads, skips_writes, step }));
     }
@@ -119,7 +126,8 @@ pub(crate) fn end(client: &mut Client, first: &str, results: &[Result<Reply>]) {
     let Step { is_uncertain, has_script, snapshots, notes, bytes } = std::mem::take(&mut *observer.step.lock());
     let has_failed = |result: &Result<Reply>| matches!(result, Err(_) | Ok(Reply::Error(_) | Reply::NullArray));
     let is_uncertain = is_uncertain || snapshots.len() > 1 || results.is_empty() || results.iter().any(has_failed);
-    let (id, mut table) = (observer.id, client.node.tracking.table.lock());
+    let id = observer.id;
+    let mut table = client.node.tracking.table.lock();
     let commits = table.trackers.get_mut(&id).map(|tracker| std::mem::take(&mut tracker.commits)).unwrap_or_default();
     if is_uncertain && observer.skips_writes {
         table.own_writes.retain(|(_, snapshot), (author, _)| *author != id || !snapshots.contains(snapshot));

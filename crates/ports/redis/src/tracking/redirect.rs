@@ -53,9 +53,11 @@ pub(super) struct Redirect {
 
 impl Redirect {
     pub async fn open(client: &Client, target: i64) -> Result<Self> {
-        let (node, source) = (Arc::clone(&client.node), Arc::clone(&client.entry));
+        let node = Arc::clone(&client.node);
+        let source = Arc::clone(&client.entry);
         let (to, _) = server::find_one(&node, target).await?.pop().ok_or(NO_TARGET)?;
-        let (renews, user) = (to != node.config.node.id, source.status.lock().user.clone());
+        let renews = to != node.config.node.id;
+        let user = source.status.lock().user.clone();
         let heartbeat = Delivery { target, user, lease: rand::random(), renews, ..Delivery::default() };
         send(&node, to, heartbeat.clone()).await?.then_some(()).ok_or(NO_TARGET)?;
         let (outbox, is_broken, ended) = <(Arc<Mailbox>, Arc<AtomicBool>, CancellationToken)>::default();
@@ -67,7 +69,8 @@ impl Redirect {
                 is_last = ended.run_until_cancelled(timeout(HEARTBEAT, outbox.changed.notified())).await.is_none();
                 let Pending { names, flushes, .. } = std::mem::take(&mut *outbox.pending.lock());
                 // A stopping node lets the lease expire, because its client did not ask for the end.
-                let (renews, has_news) = (renews && !(is_last && node.host.is_ready()), flushes || !names.is_empty());
+                let renews = renews && !(is_last && node.host.is_ready());
+                let has_news = flushes || !names.is_empty();
                 match send(&node, to, Delivery { renews, names, flushes, ..heartbeat.clone() }).await {
                     Ok(false) if has_news => {
                         is_broken.store(true, Ordering::Relaxed);
@@ -90,7 +93,8 @@ async fn send(node: &Node, to: NodeId, delivery: Delivery) -> Result<bool> {
 /// Returns whether the target exists, and has the same user.
 pub(crate) fn receive(node: &Node, Delivery { target, user, lease, renews, names, flushes }: Delivery) -> bool {
     let Some(entry) = node.clients.find(&[target]).pop() else { return false };
-    let (mut status, mut leases) = (entry.status.lock(), node.tracking.leases.lock());
+    let mut status = entry.status.lock();
+    let mut leases = node.tracking.leases.lock();
     if status.user != user {
         return false;
     }

@@ -162,7 +162,8 @@ impl Table {
         for ((_, id), _) in self.readers.extract_if(readers.clone(), |(_, id), since| is_stale(*id, *since)) {
             let tracker = self.trackers.get_mut(&id).expect("a reader has a tracker");
             let name = tracker.names.remove(key).expect("a tracker names its keys");
-            (tracker.bytes, self.bytes) = (tracker.bytes - weight(&name), self.bytes - weight(&name));
+            tracker.bytes -= weight(&name);
+            self.bytes -= weight(&name);
             tracker.send(&self.databases, key, Some(name));
         }
         self.broadcast(key, is_stale) || self.readers.range(readers).next().is_some()
@@ -171,7 +172,8 @@ impl Table {
     /// The part of [`Table::invalidate`] for prefixes. The row of a long name has only its start, so it causes a flush.
     fn broadcast(&mut self, key: &Key, is_stale: impl Fn(i64, Timestamp) -> bool) -> bool {
         let name = Bytes::from(memcomparable::decode(&key.1).expect("a metadata row encodes a name").0);
-        let (is_whole, mut is_tracked) = (!is_short_form(&name), false);
+        let is_whole = !is_short_form(&name);
+        let mut is_tracked = false;
         let matches = |prefix: &[u8]| name.starts_with(prefix) || !is_whole && prefix.starts_with(&name[..KEPT_BYTES]);
         for (id, prefixes) in &self.prefixes {
             let Some((_, since)) = prefixes.iter().find(|(prefix, _)| matches(prefix)) else { continue };

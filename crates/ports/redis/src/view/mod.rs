@@ -64,7 +64,8 @@ fn db(txn: &mut Txn) -> Db<'_> {
 /// Scans one page of `range`. Returns the row key and the name of each Redis key in it, and where to continue. The
 /// scanned elements stay in the transaction's cache.
 async fn metas(txn: &mut Txn, range: &Interval) -> Result<Page<(Bytes, Bytes)>> {
-    let ((rows, rest), mut metas) = (txn.page(range.clone(), false, PAGE_ROWS).await?, Vec::new());
+    let (rows, rest) = txn.page(range.clone(), false, PAGE_ROWS).await?;
+    let mut metas = Vec::new();
     for (key, _) in rows {
         if let Some(name) = name_of(&key) {
             metas.push((key, db(txn).whole_name(name).await?));

@@ -12,7 +12,8 @@ use crate::rows::{KeyMeta, Kind, Map, StoredString, damaged, meta_key};
 use crate::{Db, Result};
 
 pub(super) async fn list(snapshot: &Snapshot, rows: Interval, limit: usize) -> Result<Page<Object>> {
-    let (txn, mut objects) = (&mut snapshot.txn(), Vec::new());
+    let txn = &mut snapshot.txn();
+    let mut objects = Vec::new();
     let (metas, rest) = metas(txn, &rows).await?;
     for (_, name) in metas.iter().take(limit) {
         match describe(&mut db(txn), name).await {
@@ -58,7 +59,8 @@ pub(super) async fn read(
     }
     let first = if meta.kind() == Kind::SortedSet { vec![sorted::BY_SCORE].into() } else { Bytes::new() };
     let map = Map::peek(db, &name, meta.kind()).await?;
-    let ((pairs, rest), mut entries) = (map.first_chunk(db, cursor.unwrap_or(first), limit).await?, Vec::new());
+    let (pairs, rest) = map.first_chunk(db, cursor.unwrap_or(first), limit).await?;
+    let mut entries = Vec::new();
     let first_index = match pairs.first() {
         Some((element, _)) if meta.kind() == Kind::List => list::index_of(db, &map, element).await?,
         _ => 0,

@@ -104,7 +104,9 @@ impl Step {
     /// One page of the names that exist in any of the snapshots, by the keys of their metadata rows, and where to
     /// continue.
     async fn keys(&mut self, rows: &Interval) -> Result<(BTreeMap<Bytes, Bytes>, Option<Bytes>)> {
-        let (mut keys, mut rest, mut rows) = (BTreeMap::new(), None, rows.clone());
+        let mut keys = BTreeMap::new();
+        let mut rest = None;
+        let mut rows = rows.clone();
         let present = self.revert.rename.is_none().then_some(&mut self.present);
         let snapshots: Vec<_> = [Some(&mut self.old), self.cutoff.as_mut(), present].into_iter().flatten().collect();
         for txn in snapshots {
@@ -189,7 +191,8 @@ impl Step {
     /// Continues the draft of a large key. Returns whether the key is done.
     async fn copy(&mut self, name: &Bytes, difference: Difference) -> Result<bool> {
         self.commit().await?;
-        let (new_name, source) = (self.revert.new_name(name), source(&self.revert, name));
+        let new_name = self.revert.new_name(name);
+        let source = source(&self.revert, name);
         let mut position = db(&mut self.present).drafted(&new_name, &source).await?;
         loop {
             let chunk = Some(chunk(&mut self.old, name, &position).await?.ok_or_else(damaged)?);
@@ -206,7 +209,8 @@ impl Step {
         if self.batch.is_empty() {
             return Ok(None);
         }
-        let (revert, batch) = (Arc::clone(&self.revert), Arc::<[Change]>::from(std::mem::take(&mut self.batch)));
+        let revert = Arc::clone(&self.revert);
+        let batch = Arc::<[Change]>::from(std::mem::take(&mut self.batch));
         let metas = batch.iter().map(|change| meta_key(&revert.new_name(&change.name))).collect();
         let job = Job::from_fn(Vec::new(), metas, move |txn| {
             Box::pin(write(txn, Arc::clone(&revert), Arc::clone(&batch)).map_err(native))
@@ -234,7 +238,8 @@ async fn chunk(txn: &mut Txn, name: &[u8], start: &Position) -> Result<Option<Ch
 /// Decides the outcome of each change. The differences come from an earlier snapshot, but still hold unless the key has
 /// expired or was written after the cutoff, which this checks.
 async fn decide(txn: &mut Txn, revert: &Revert, changes: &[Change]) -> Result<Vec<RevertOutcome>> {
-    let (mut rows, mut ranges) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut ranges = Vec::new();
     for change in changes {
         let start = rows.len();
         rows.extend(db(txn).guarding_rows(&revert.new_name(&change.name)).await?);
@@ -251,7 +256,9 @@ async fn write(
     batch: Arc<[Change]>,
 ) -> Result<(Vec<RevertedObject>, Option<Position>)> {
     txn.postpone_expiries();
-    let (mut results, mut written, mut next) = (Vec::new(), Vec::new(), None);
+    let mut results = Vec::new();
+    let mut written = Vec::new();
+    let mut next = None;
     for (Change { name, chunk, .. }, outcome) in batch.iter().zip(decide(txn, &revert, &batch).await?) {
         let new_name = revert.new_name(name);
         match chunk {

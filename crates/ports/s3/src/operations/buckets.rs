@@ -13,7 +13,8 @@ const LIST_OPTIONS: [&str; 4] = ["bucket-region", "continuation-token", "max-buc
 const REGION: &str = "us-east-1";
 
 pub(super) async fn create(Call { head, body, user, storage, .. }: Call<'_>) -> Result<Reply> {
-    let (mut tags, mut has_region) = (std::collections::BTreeMap::new(), false);
+    let mut tags = std::collections::BTreeMap::new();
+    let mut has_region = false;
     if body.size != Some(0) {
         let (document, _charge) = body.document("CreateBucketConfiguration", SHORT_XML_BYTES, user.memory()).await?;
         document.allow_only(&["LocationConstraint", "Tags"])?;

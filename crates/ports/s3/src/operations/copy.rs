@@ -22,7 +22,8 @@ const AHEAD: usize = 2;
 
 pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     let Call { head, user, storage, .. } = call;
-    let (path, given) = (head.copy_source()?, metadata::read(head)?);
+    let path = head.copy_source()?;
+    let given = metadata::read(head)?;
     let mut conditions = conditions::of_put(head, user.caller().name(), &given)?;
     // Check first whether an earlier attempt has succeeded, because the source may have changed or gone since.
     if conditions.is_resend
@@ -30,8 +31,10 @@ pub(super) async fn object(call: Call<'_>) -> Result<Reply> {
     {
         return Ok(result(&own));
     }
-    let (source, requested) = (open(&call, &path).await?, Algorithm::requested(head)?);
-    let (old, has_headers) = (&source.object, replaces(head, "x-amz-metadata-directive")?);
+    let source = open(&call, &path).await?;
+    let requested = Algorithm::requested(head)?;
+    let old = &source.object;
+    let has_headers = replaces(head, "x-amz-metadata-directive")?;
     let has_tags = replaces(head, "x-amz-tagging-directive")?;
     let metadata = Metadata {
         headers: if has_headers { given.headers } else { old.metadata.headers.clone() },
@@ -79,7 +82,8 @@ fn result(new: &Object) -> Reply {
 }
 
 pub(super) async fn part(call: Call<'_>) -> Result<Reply> {
-    let (number, source) = (range::part_number(call.head)?, open(&call, &call.head.copy_source()?).await?);
+    let number = range::part_number(call.head)?;
+    let source = open(&call, &call.head.copy_source()?).await?;
     let range = range::of_copy(call.head, source.object.size)?;
     let mut writer = call.writer(Some(range.end - range.start)).await?;
     let algorithm = Algorithm::of(writer.upload().and_then(|upload| upload.checksum.as_ref()))?;
@@ -114,7 +118,8 @@ async fn transfer(
     if range.end - range.start > SHORT_BYTES {
         call.accepted.notify_one();
     }
-    let (mut start, mut hasher) = (range.start, Hasher::new(algorithm.or(Some(Algorithm::DEFAULT))));
+    let mut start = range.start;
+    let mut hasher = Hasher::new(algorithm.or(Some(Algorithm::DEFAULT)));
     while start < range.end {
         // Read only what the writer has memory for. If a copy waited for that while it held a chunk of its source,
         // copies could deadlock.

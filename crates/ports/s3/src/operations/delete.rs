@@ -24,7 +24,8 @@ pub(super) async fn batch(Call { head, body, user, storage, .. }: Call<'_>) -> R
     }
     let is_quiet = document.optional("Quiet")?.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
     let keys = document.all("Object").map(entry).collect::<Result<_>>()?;
-    let (results, xml) = (storage.delete(user, &head.bucket, keys).await?, &mut Xml::new("DeleteResult"));
+    let results = storage.delete(user, &head.bucket, keys).await?;
+    let xml = &mut Xml::new("DeleteResult");
     for (object, result) in document.all("Object").zip(results) {
         match result {
             Ok(()) if is_quiet => continue,

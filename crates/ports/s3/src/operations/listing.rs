@@ -85,7 +85,8 @@ pub(super) async fn objects(call: Call<'_>) -> Result<Reply> {
 }
 
 pub(super) async fn objects_v2(call: Call<'_>) -> Result<Reply> {
-    let (head, token) = (call.head, call.head.parameter("continuation-token"));
+    let head = call.head;
+    let token = call.head.parameter("continuation-token");
     let after = match token {
         None | Some("") => Some(head.text("start-after").to_owned()),
         Some(token) => TOKEN.decode(token).ok().and_then(|key| String::from_utf8(key).ok()),

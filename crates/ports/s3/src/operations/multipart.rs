@@ -24,7 +24,8 @@ pub(super) async fn create(Call { head, user, storage, .. }: Call<'_>) -> Result
 }
 
 pub(super) async fn put_part(call: Call<'_>) -> Result<Reply> {
-    let (number, mut writer) = (range::part_number(call.head)?, call.writer(call.body.size).await?);
+    let number = range::part_number(call.head)?;
+    let mut writer = call.writer(call.body.size).await?;
     let digests = call.body.store(&mut writer).await?;
     let part = writer.put_part(number, digests).await?;
     Ok(Reply::new(200).etag(&part.digests).checksum_value(&part.digests))
@@ -38,8 +39,10 @@ pub(super) async fn abort(Call { head, user, storage, .. }: Call<'_>) -> Result<
 pub(super) async fn complete(call: Call<'_>) -> Result<Reply> {
     let Call { head, mut body, user, storage, max_object_bytes, is_tls, .. } = call;
     // This checksum is the object's, not the body's.
-    let (given, size) = (body.checksum.take(), head.header_number("x-amz-mp-object-size")?);
-    let (given_type, conditions) = (head.header(checksum::TYPE).map(str::to_owned), conditions::of_write(head)?);
+    let given = body.checksum.take();
+    let size = head.header_number("x-amz-mp-object-size")?;
+    let given_type = head.header(checksum::TYPE).map(str::to_owned);
+    let conditions = conditions::of_write(head)?;
     storage.check_visible(user, &head.bucket).await?;
     let (document, _charge) = body.document("CompleteMultipartUpload", LONG_XML_BYTES, user.memory()).await?;
     if !(1..=MAX_PARTS as usize).contains(&document.children.len()) {
@@ -79,7 +82,8 @@ fn listed_part(part: &Element) -> Result<(u32, Digests)> {
 }
 
 pub(super) async fn list_parts(Call { head, user, storage, .. }: Call<'_>) -> Result<Reply> {
-    let (after, limit) = (head.number("part-number-marker")?.unwrap_or(0), page_size(head, "max-parts")?);
+    let after = head.number("part-number-marker")?.unwrap_or(0);
+    let limit = page_size(head, "max-parts")?;
     let id = head.text("uploadId");
     let (upload, parts, is_truncated) = storage.list_parts(user, &head.path()?, id, after, limit).await?;
     let xml = &mut result("ListPartsResult", head);

@@ -52,7 +52,8 @@ struct Progress {
 }
 
 pub(super) async fn serve(server: Arc<Server>, socket: TcpStream, slot: Slot, stop: CancellationToken) {
-    let (flow, slot) = (Flow::new(&slot, &server.http), Arc::new(slot));
+    let flow = Flow::new(&slot, &server.http);
+    let slot = Arc::new(slot);
     let shared = Arc::clone(&server);
     let is_needed = || shared.storage.cached().is_some_and(|(_, storage)| storage.downloads.is_starved());
     let serving = pin!(async {
@@ -80,7 +81,8 @@ impl drover_kit::socket::Service for Router {
 
 impl Connection {
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Response<Outbound> {
-        let (expects_continue, progress) = (request.headers().contains_key(EXPECT), Arc::new(Progress::default()));
+        let expects_continue = request.headers().contains_key(EXPECT);
+        let progress = Arc::new(Progress::default());
         let url = request.uri().clone();
         let mut call = Box::pin(Arc::clone(&self).answer(request, Arc::clone(&progress)));
         let (mut reply, has_read) = tokio::select! {
@@ -111,7 +113,8 @@ impl Connection {
             Ok((operation, head))
         });
         let name = routed.as_ref().map_or(UNKNOWN, |(operation, _)| operation.map_or(PREFLIGHT, |it| it.name));
-        let (timer, mut command) = (self.server.time(name), Command::start(self.slot.memory(), S3.name, name));
+        let timer = self.server.time(name);
+        let mut command = Command::start(self.slot.memory(), S3.name, name);
         let result = match routed {
             Ok((operation, head)) => command.run(pin!(self.run(operation, head, &mut body, &progress))).await,
             Err(error) => Err(error),
@@ -156,8 +159,10 @@ impl Connection {
         supported::check(&head, operation.takes_conditions)?;
         let body = Body::new(&head, inbound, payload, chunks)?;
         let (attachment, storage) = self.server.storage.current(None).await?;
-        let (user, max_object_bytes) = (&attachment.bind(&session), self.server.max_object_bytes);
-        let (is_tls, accepted) = (info.is_tls, &progress.accepted);
+        let user = &attachment.bind(&session);
+        let max_object_bytes = self.server.max_object_bytes;
+        let is_tls = info.is_tls;
+        let accepted = &progress.accepted;
         operation.run(Call { head: &head, body, user, storage: &storage, max_object_bytes, is_tls, accepted }).await
     }
 

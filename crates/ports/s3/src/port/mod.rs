@@ -61,7 +61,8 @@ pub fn start(config: &Config, Bound { socket, port, mut keyspaces, acceptor, met
         series: crate::operations().chain([UNKNOWN, PREFLIGHT]).map(|name| (name, OnceLock::new())).collect(),
     });
     let listener = Listener::new(&stop, DRAIN_TIMEOUT);
-    let (shared, stop) = (Arc::clone(&server), listener.stopping().clone());
+    let shared = Arc::clone(&server);
+    let stop = listener.stopping().clone();
     listener
         .accept(socket, port, move |tcp, slot| connection::serve(Arc::clone(&shared), tcp, slot, stop.child_token()));
     listener.spawn(async move { server.storage.maintain(|(_, storage)| async move { storage.sweep().await }).await });

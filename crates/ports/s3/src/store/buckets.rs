@@ -75,7 +75,8 @@ impl Storage {
         let bucket = self.run(user, rows.clone(), name.to_owned(), |txn, name| Box::pin(suspend(txn, name))).await?;
         user.audit_deletion("delete-bucket", format!("bucket {name}")).await?;
         let since_ms = Box::pin(user.next_timestamp(None)).await?.physical().unix_ms();
-        let (deletion, mut wait_ms) = (Deletion { name: name.to_owned(), bucket, since_ms }, LEASE_MS);
+        let deletion = Deletion { name: name.to_owned(), bucket, since_ms };
+        let mut wait_ms = LEASE_MS;
         while wait_ms > 0 {
             let waiting = trace::span(Phase::Blocked);
             sleep(Duration::from_millis(wait_ms)).await;
@@ -110,7 +111,9 @@ impl Storage {
         after: &str,
         limit: usize,
     ) -> Result<Vec<(String, u64)>> {
-        let (rights, session, mut found) = (user.caller().refreshed_permissions().await?, self.bind(user), Vec::new());
+        let rights = user.caller().refreshed_permissions().await?;
+        let session = self.bind(user);
+        let mut found = Vec::new();
         let range = starting_at(&Interval::prefix(keys::bucket(prefix)), keys::bucket(&format!("{after}\0")));
         let Some(mut scan) = range.map(|range| self.reader(&session).scan(range)) else { return Ok(found) };
         loop {
@@ -127,7 +130,8 @@ impl Storage {
     }
 
     fn is_visible(&self, rights: &Permissions, name: &str) -> bool {
-        let (grants, objects) = (rights.keys.of(self.store.attachment().id()), keys::objects(name));
+        let grants = rights.keys.of(self.store.attachment().id());
+        let objects = keys::objects(name);
         grants.read.clip(&objects).chain(grants.write.clip(&objects)).next().is_some()
     }
 
@@ -136,7 +140,8 @@ impl Storage {
             return Ok(lease.clone());
         }
         let (bucket, at) = self.read_bucket(user, name, None).await?;
-        let (lease, mut leases) = (Lease::new(name, &bucket, at), self.leases.lock());
+        let lease = Lease::new(name, &bucket, at);
+        let mut leases = self.leases.lock();
         leases.retain(|_, lease| lease.received.elapsed() < RENEW);
         leases.insert(name.to_owned(), lease.clone());
         Ok(lease)

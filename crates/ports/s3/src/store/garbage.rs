@@ -123,9 +123,11 @@ impl Storage {
     }
 
     async fn sweep_markers(&self, range: Interval) -> Result<()> {
-        let (session, mut rest) = (self.store.attachment().background(), Some(range));
+        let session = self.store.attachment().background();
+        let mut rest = Some(range);
         while let Some(range) = rest {
-            let (reader, started) = (self.reader(&session), Instant::now());
+            let reader = self.reader(&session);
+            let started = Instant::now();
             let page = reader.page(&mut reader.scan(range.clone())).await?;
             // Pause for as long as the read took, so that scanning the tombstones of old markers leaves capacity for
             // clients.
@@ -140,7 +142,8 @@ impl Storage {
     }
 
     async fn sweep_marker(&self, key: Bytes) {
-        let (session, mut next) = (self.store.attachment().background(), Some(Sweep::new(&key)));
+        let session = self.store.attachment().background();
+        let mut next = Some(Sweep::new(&key));
         while let Some(sweep) = next.take() {
             match self.run(&session, vec![key.clone()], sweep, |txn, sweep| Box::pin(sweep.step(txn))).await {
                 Ok(rest) => next = rest,

@@ -150,17 +150,22 @@ impl Storage {
     ) -> Result<Listing<T>> {
         let mut walk = Walk::<T>::new(bucket, query, after_id);
         keys::check_bucket(bucket)?;
-        let (session, mut at, mut charges) = (self.bind(user), None, Vec::new());
+        let session = self.bind(user);
+        let mut at = None;
+        let mut charges = Vec::new();
         let mut rows = if query.delimiter.is_empty() { query.limit + 1 } else { FIRST_ROWS.min(query.limit + 1) };
         for names in self.readable(user, Interval::prefix(keys::name(bucket, &query.prefix))).await? {
             while let Some(range) = starting_at(&T::rows(&names), walk.start.clone()).filter(|_| !walk.is_done()) {
-                let (reader, end, before) = (self.reader(&session).at(at), end_of(&range), walk.count());
+                let reader = self.reader(&session).at(at);
+                let end = end_of(&range);
+                let before = walk.count();
                 let mut scan = reader.scan(range);
                 scan.limits = ScanLimits { rows: rows as u64, bytes: PAGE_BYTES };
                 let page = if T::HEADS { reader.prefixes(&mut scan).await?.0 } else { reader.page(&mut scan).await? };
                 let kept = page.entries.iter().map(|entry| walk.visit(&entry.key, &entry.version.value));
                 charges.push(user.memory().receive(kept.sum::<Result<_>>()?)?);
-                (at, walk.start) = (Some(page.read_ts), page.end.unwrap_or(end).max(walk.start));
+                at = Some(page.read_ts);
+                walk.start = page.end.unwrap_or(end).max(walk.start);
                 rows = (8 * (walk.count() - before)).min(query.limit + 1 - walk.count()).max(SEEK_ROWS);
             }
         }
@@ -172,7 +177,8 @@ impl Storage {
 
     /// The parts of `names` that the user may read. Fails if there is none.
     async fn readable(&self, user: &Session, names: Interval) -> Result<Vec<Interval>> {
-        let (keyspace, mut rights) = (self.store.attachment().id(), user.caller().current_permissions()?);
+        let keyspace = self.store.attachment().id();
+        let mut rights = user.caller().current_permissions()?;
         if !rights.keys.of(keyspace).read.covers(&names) {
             rights = user.caller().refreshed_permissions().await?;
         }

@@ -168,7 +168,8 @@ impl Storage {
             self.run(user, vec![path.row()], (target, metadata, has_tags), |txn, (target, metadata, has_tags)| {
                 let now_ms = now_ms(txn);
                 Box::pin(target.edit(txn, move |object| {
-                    (object.metadata.headers, object.modified_ms) = (metadata.headers.clone(), now_ms);
+                    object.metadata.headers = metadata.headers.clone();
+                    object.modified_ms = now_ms;
                     object.request.clone_from(&target.conditions.request);
                     if *has_tags {
                         object.metadata.tags.clone_from(&metadata.tags);
@@ -187,7 +188,8 @@ impl Storage {
         objects: Vec<(String, Conditions)>,
     ) -> Result<Vec<Result<()>>> {
         self.check_visible(user, bucket).await?;
-        let (mut lease, mut results) = (self.lease(user, bucket).await?, Vec::with_capacity(objects.len()));
+        let mut lease = self.lease(user, bucket).await?;
+        let mut results = Vec::with_capacity(objects.len());
         while results.len() < objects.len() {
             let mut jobs = Vec::new();
             for (key, conditions) in objects[results.len()..].iter().take(DELETIONS) {

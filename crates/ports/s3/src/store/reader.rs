@@ -102,7 +102,8 @@ struct Download {
 
 impl Download {
     async fn advance(mut self) -> Result<Option<(Bytes, Self)>> {
-        let (memory, size) = (self.source.session.memory(), self.admitted.size);
+        let memory = self.source.session.memory();
+        let size = self.admitted.size;
         while self.reads.len() < WINDOW {
             let Some(bytes) = self.pieces.peek().map(|piece| piece.chunk_bytes) else { break };
             // Never wait while holding chunks that only this stream can pass on.
@@ -113,7 +114,8 @@ impl Download {
                 self.admitted.transfer.spare_turn(bytes, |bytes| memory.receive(bytes).ok())
             };
             let Some(turn) = turn else { break };
-            let (source, piece) = (self.source.clone(), self.pieces.next().expect("it was peeked"));
+            let source = self.source.clone();
+            let piece = self.pieces.next().expect("it was peeked");
             self.reads.push_back(tokio::spawn(async move {
                 let _permit = source.storage.downloads.request_permit(size).await;
                 source.fetch(piece).await.map(|data| Bytes::from_owner(Charged { data, _charge: turn }))

@@ -154,7 +154,8 @@ impl Object {
     /// (6), whether the checksum is composite (1), and then the ETag and the checksum's algorithm, each after its
     /// length (1). A protobuf message with the other fields follows.
     pub fn to_row(&self) -> Bytes {
-        let (mut rest, mut value) = (self.clone(), Vec::with_capacity(SUMMARY_BYTES + self.encoded_len()));
+        let mut rest = self.clone();
+        let mut value = Vec::with_capacity(SUMMARY_BYTES + self.encoded_len());
         let kind = rest.digests.checksum.as_mut().map(|sum| (take(&mut sum.algorithm), take(&mut sum.is_composite)));
         let (algorithm, is_composite) = kind.unwrap_or_default();
         value.put_u8(FORMAT);
@@ -182,12 +183,15 @@ impl Object {
 
     fn split_summary(value: &[u8]) -> Option<(Self, &[u8])> {
         let (mut fixed, mut rest) = value.strip_prefix(&[FORMAT])?.split_at_checked(14)?;
-        let (size, modified_ms, is_composite) = (fixed.get_uint(7), fixed.get_uint(6), fixed.get_u8() != 0);
+        let size = fixed.get_uint(7);
+        let modified_ms = fixed.get_uint(6);
+        let is_composite = fixed.get_u8() != 0;
         let mut text = || {
             let length = usize::from(*rest.split_off_first()?);
             String::from_utf8(rest.split_off(..length)?.to_vec()).ok()
         };
-        let (etag, algorithm) = (text()?, text()?);
+        let etag = text()?;
+        let algorithm = text()?;
         let checksum = (!algorithm.is_empty()).then_some(Checksum { algorithm, value: Vec::new(), is_composite });
         Some((Self { size, modified_ms, digests: Digests { etag, checksum }, ..Self::default() }, rest))
     }

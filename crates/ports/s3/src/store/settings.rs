@@ -28,7 +28,8 @@ impl Storage {
             self.head_bucket(user, name).await?;
             user.audit_setting("update-bucket", format!("bucket {name}: {setting}")).await?;
         }
-        let (rows, arguments) = (vec![keys::bucket(name)], (name.to_owned(), change, frees));
+        let rows = vec![keys::bucket(name)];
+        let arguments = (name.to_owned(), change, frees);
         self.run(user, rows, arguments, |txn, (name, change, frees)| {
             if *frees {
                 txn.admit_as(Purpose::Frees);
@@ -78,7 +79,8 @@ impl Change {
             Self::Tags(tags) => settings.tags.clone_from(tags),
             Self::Cors(rules) => settings.cors.clone_from(rules),
             Self::AccessBlock(off) => {
-                (settings.is_block_deleted, settings.unblocked) = (off.is_none(), off.clone().unwrap_or_default());
+                settings.is_block_deleted = off.is_none();
+                settings.unblocked = off.clone().unwrap_or_default();
             }
             Self::OwnershipDeleted(is_deleted) => settings.is_ownership_deleted = *is_deleted,
             Self::Lifecycle(lifecycle) => settings.lifecycle.clone_from(lifecycle),

@@ -240,7 +240,8 @@ fn complete_publishes_exactly_the_parts_that_it_lists() {
 #[test]
 fn ten_thousand_parts_complete_in_one_ordinary_transaction() {
     let mut world = World::new();
-    let (upload, parts) = (world.upload(), Vec::from_iter((1..=MAX_PARTS).map(|number| (number, "a"))));
+    let upload = world.upload();
+    let parts = Vec::from_iter((1..=MAX_PARTS).map(|number| (number, "a")));
     for &(number, tag) in &parts {
         let blob = Blob { id: upload.new_blob(), size: 5 << 30 };
         save(&mut world.txn, upload.part(number), &Part { number, modified_ms: 0, digests: etag(tag), blob }).unwrap();
@@ -290,7 +291,8 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
     let metadata = Metadata { headers: [("h".into(), "v".into())].into(), tags: [("t".into(), "w".into())].into() };
     let blob = Blob { id: upload.area.to_vec().into(), size: 5 };
     let small = Object { size: 2, modified_ms: 7, digests: etag("e"), inline: "hi".into(), ..Object::default() };
-    let (digests, blobs) = (Digests { checksum: checksum.clone(), ..etag("e") }, vec![blob.clone()]);
+    let digests = Digests { checksum: checksum.clone(), ..etag("e") };
+    let blobs = vec![blob.clone()];
     let large = Object {
         size: 5,
         digests,
@@ -361,7 +363,8 @@ fn rows_keep_their_bytes_and_survive_a_restore() {
 
 /// The keys and prefixes of all pages.
 fn list<T: Entry>(rows: BTreeSet<Bytes>, value: Bytes, mut query: Query) -> Vec<String> {
-    let (range, mut all) = (T::rows(&Interval::prefix(keys::name("box", &query.prefix))), Vec::new());
+    let range = T::rows(&Interval::prefix(keys::name("box", &query.prefix)));
+    let mut all = Vec::new();
     loop {
         let mut walk = Walk::<T>::new("box", &query, None);
         for row in rows.iter().filter(|row| range.contains(row)) {
@@ -389,7 +392,8 @@ proptest! {
             _ => Some(key.clone()),
         });
         let expected = Vec::from_iter(folded.filter(|key| *key > after).collect::<BTreeSet<_>>());
-        let (query, rows) = (Query { prefix, delimiter, after, limit }, names.iter().map(|key| keys::name("box", key)));
+        let query = Query { prefix, delimiter, after, limit };
+        let rows = names.iter().map(|key| keys::name("box", key));
         prop_assert_eq!(&list::<Object>(rows.clone().collect(), Object::default().to_row(), query.clone()), &expected);
         let uploads = rows.map(|name| keys::upload(&name, "id")).collect();
         prop_assert_eq!(list::<(String, Upload)>(uploads, records::encode(&Upload::default()), query), expected);

@@ -108,7 +108,8 @@ impl Transfer {
     where
         F: Future<Output = Option<C>>,
     {
-        let (bytes, has_started) = (bytes + OVERHEAD_BYTES, self.has_started.swap(true, Relaxed));
+        let bytes = bytes + OVERHEAD_BYTES;
+        let has_started = self.has_started.swap(true, Relaxed);
         let queue = |lane: usize| Box::pin(Arc::clone(&self.turns.lanes[lane].memory).acquire_many_owned(bytes as u32));
         let first = select_all((0..=self.lane).map(queue));
         let mut waiting = pin!(async {
@@ -128,7 +129,8 @@ impl Transfer {
 
     /// Takes a further turn, with which to work ahead, if more than half of the first lane is free.
     pub fn spare_turn<C>(&self, bytes: usize, charge: impl FnOnce(usize) -> Option<C>) -> Option<Turn<C>> {
-        let (bytes, lane) = (bytes + OVERHEAD_BYTES, &self.turns.lanes[0]);
+        let bytes = bytes + OVERHEAD_BYTES;
+        let lane = &self.turns.lanes[0];
         if lane.memory.available_permits() <= lane.capacity / 2 {
             return None;
         }
@@ -157,7 +159,8 @@ mod tests {
         let turns = Turns::new(0);
         let [first, second, small] = [1 << 30, 1 << 30, 1 << 20].map(|size| turns.admit(size).unwrap());
         let held = turn(&first).await;
-        let (mut next, mut again) = (pin!(turn(&second)), pin!(turn(&first)));
+        let mut next = pin!(turn(&second));
+        let mut again = pin!(turn(&first));
         assert!(poll!(&mut next).is_pending() && poll!(&mut again).is_pending());
         assert!(poll!(Box::pin(turn(&small))).is_ready());
         drop(held);

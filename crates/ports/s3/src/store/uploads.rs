@@ -77,7 +77,8 @@ impl Storage {
     pub async fn complete(&self, user: &Session, path: &Path, id: &str, completion: Completion) -> Result<Object> {
         let target = self.target(user, path, completion.conditions.clone()).await?;
         let upload = UploadKeys::new(&path.row(), id)?;
-        let (rows, arguments) = (vec![path.row(), upload.row.clone()], (completion, target, upload));
+        let rows = vec![path.row(), upload.row.clone()];
+        let arguments = (completion, target, upload);
         self.run(user, rows, arguments, |txn, (this, target, upload)| Box::pin(this.run(txn, target, upload))).await
     }
 
@@ -90,7 +91,8 @@ impl Storage {
 
 pub(super) async fn create(txn: &mut Txn, target: &Target, upload: &Upload) -> Result<String> {
     target.lease.protect(txn).await?;
-    let (id, upload) = (UploadKeys::new_id(now_ms(txn)), Upload { created_ms: now_ms(txn), ..upload.clone() });
+    let id = UploadKeys::new_id(now_ms(txn));
+    let upload = Upload { created_ms: now_ms(txn), ..upload.clone() };
     save(txn, keys::upload(&target.path.row(), &id), &upload).map(|()| id)
 }
 
@@ -139,7 +141,8 @@ async fn read_parts(txn: &mut Txn, upload: &UploadKeys, after: u32, limit: usize
 
 impl Completion {
     pub(super) async fn run(&self, txn: &mut Txn, target: &Target, keys: &UploadKeys) -> Result<Object> {
-        let (upload_id, completion) = (Some(keys.id.clone()), self.digest());
+        let upload_id = Some(keys.id.clone());
+        let completion = self.digest();
         let present = objects::find(txn, &target.path).await?;
         if let Some(own) = present.filter(|object| object.upload_id == upload_id && object.completion == completion) {
             return Ok(own);
@@ -156,7 +159,8 @@ impl Completion {
         unused.values().try_for_each(|part| garbage::discard(txn, &part.blob.id, None))?;
         garbage::discard(txn, &keys.parts(), None)?;
         txn.delete(keys.row.clone())?;
-        let (blobs, metadata) = (parts.into_iter().map(|part| part.blob).collect(), upload.metadata);
+        let blobs = parts.into_iter().map(|part| part.blob).collect();
+        let metadata = upload.metadata;
         target.publish(txn, Object { size, digests, metadata, blobs, upload_id, completion, ..Object::default() }).await
     }
 

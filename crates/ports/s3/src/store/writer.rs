@@ -119,7 +119,8 @@ impl Writer {
         let memory = self.user.memory().clone();
         // Charge the buffers to the backlog pool. In the pool for requests, they could starve the transactions that
         // writers need to finish.
-        let (pool, bytes) = (memory.backlog(), self.unsent_bytes().min(CHUNK_BYTES as u64) as usize);
+        let pool = memory.backlog();
+        let bytes = self.unsent_bytes().min(CHUNK_BYTES as u64) as usize;
         if self.turns.is_empty() {
             let transfer = Arc::clone(&self.transfer);
             let mut waiting = pin!(transfer.turn(bytes, |bytes| pool.charge(bytes)));
@@ -164,8 +165,10 @@ impl Writer {
 
     /// Starts to store the full buffer, whose turn ends with that write.
     async fn send_chunk(&mut self) -> Result<()> {
-        let (deadline_ms, key) = (self.renew().await?, keys::chunk(&self.blob.id, self.sent_chunks));
-        let (chunk, turn) = (mem::take(&mut self.buffer).into(), self.turns.pop_front());
+        let deadline_ms = self.renew().await?;
+        let key = keys::chunk(&self.blob.id, self.sent_chunks);
+        let chunk = mem::take(&mut self.buffer).into();
+        let turn = self.turns.pop_front();
         let put = self.storage.clone().put_chunk(self.user.clone(), key, chunk, self.blob.size, deadline_ms);
         self.in_flight.spawn(put.inspect(move |_| drop(turn)));
         self.sent_chunks += 1;
@@ -174,8 +177,10 @@ impl Writer {
 
     pub async fn put(mut self, digests: Digests, metadata: Metadata, conditions: Conditions) -> Result<Object> {
         assert!(self.upload.is_none(), "a part's blob belongs to its upload");
-        let (body, object) = (self.finish().await?, Object { digests, metadata, ..Object::default() });
-        let (rows, target) = (vec![self.path.row()], self.storage.target(&self.user, &self.path, conditions).await?);
+        let body = self.finish().await?;
+        let object = Object { digests, metadata, ..Object::default() };
+        let rows = vec![self.path.row()];
+        let target = self.storage.target(&self.user, &self.path, conditions).await?;
         let put = self.run(rows, (body, target, object), |txn, (body, target, object)| {
             Box::pin(body.put(txn, target, object.clone()))
         });
@@ -184,7 +189,8 @@ impl Writer {
 
     pub async fn put_part(mut self, number: u32, digests: Digests) -> Result<Part> {
         let (upload, _) = self.upload.take().expect("the writer of a part has an upload");
-        let (rows, arguments) = (vec![upload.part(number), upload.row.clone()], (upload, number, digests));
+        let rows = vec![upload.part(number), upload.row.clone()];
+        let arguments = (upload, number, digests);
         let body = self.finish().await?;
         let put = self.run(rows, (body, arguments), |txn, (body, (upload, number, digests))| {
             Box::pin(uploads::put_part(txn, upload, *number, body, digests.clone()))
@@ -221,7 +227,8 @@ impl Writer {
             return Ok(deadline_ms);
         }
         let new = self.marker.is_none().then(|| GcMarker { object: Some(self.path.row()), ..GcMarker::default() });
-        let (rows, arguments) = (vec![keys::marker(&self.blob.id)], (self.blob.id.clone(), new));
+        let rows = vec![keys::marker(&self.blob.id)];
+        let arguments = (self.blob.id.clone(), new);
         let renewed = self.run(rows, arguments, |txn, (id, new)| {
             Box::pin(async move {
                 let marker = if let Some(new) = new { new.clone() } else { garbage::read_pending(txn, id).await? };
@@ -250,10 +257,12 @@ impl Writer {
 impl Drop for Writer {
     fn drop(&mut self) {
         if self.marker.is_some() {
-            let (storage, id) = (self.storage.clone(), self.blob.id.clone());
+            let storage = self.storage.clone();
+            let id = self.blob.id.clone();
             // If this fails, the sweeper deletes the chunks after the marker's deadline.
             tokio::spawn(async move {
-                let (session, rows) = (storage.store.attachment().background(), vec![keys::marker(&id)]);
+                let session = storage.store.attachment().background();
+                let rows = vec![keys::marker(&id)];
                 storage.run(&session, rows, id, |txn, id| Box::pin(garbage::abandon(txn, id))).await
             });
         }

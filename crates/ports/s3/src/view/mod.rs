@@ -102,6 +102,7 @@ fn describe(name: &[u8], object: &Object) -> drover_kit::objects::Object {
         attributes.push(attribute(&header.replace('-', "_"), String::from_utf8_lossy(value)));
     }
     attributes.extend(object.metadata.tags.iter().map(|(tag, value)| attribute(&format!("tag_{tag}"), value)));
-    let (name, length) = (Bytes::copy_from_slice(name), Some(object.size));
+    let name = Bytes::copy_from_slice(name);
+    let length = Some(object.size);
     drover_kit::objects::Object { name, kind: "object".into(), length, attributes, ..Default::default() }
 }

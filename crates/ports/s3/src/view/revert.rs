@@ -40,7 +40,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
 
     let (pairs, mut next) =
         revert.select(|snapshot, _| page(snapshot, range.clone()), |old, later| content(old) == content(later)).await?;
-    let (mut units, mut chunks) = (Vec::new(), 0);
+    let mut units = Vec::new();
+    let mut chunks = 0;
     for (name, [old, _]) in pairs {
         chunks += old.as_ref().map_or(0, |old| chunks_of(old).count());
         if chunks > STEP_CHUNKS && !units.is_empty() {
@@ -49,7 +50,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
         }
         units.push(Arc::new(Unit { revert: revert.clone(), path: valid_path(&revert.new_name(&name))?, name, old }));
     }
-    let (storage, mut reports) = (Storage::new(Store::new(revert.target.attachment.clone())), Vec::new());
+    let storage = Storage::new(Store::new(revert.target.attachment.clone()));
+    let mut reports = Vec::new();
     for units in units.chunks(PARALLEL) {
         let mut runs = Vec::new();
         for unit in units {

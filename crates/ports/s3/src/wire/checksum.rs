@@ -149,7 +149,8 @@ pub(crate) fn combine(kind: Option<&Checksum>, parts: &[Part]) -> store::Result<
 
 fn combine_checksums(kind: &Checksum, parts: &[Part]) -> Option<Checksum> {
     let algorithm = Algorithm::named(&kind.algorithm).ok()?;
-    let (mut composite, mut full) = (Hasher::new(Some(algorithm)), None);
+    let mut composite = Hasher::new(Some(algorithm));
+    let mut full = None;
     for part in parts {
         let value = &part.digests.checksum.as_ref().filter(|one| one.algorithm == kind.algorithm)?.value;
         match algorithm.function {
@@ -209,9 +210,11 @@ mod tests {
     use super::*;
 
     fn part(algorithm: Algorithm, data: &str) -> Part {
-        let (mut hasher, mut part) = (Hasher::new(Some(algorithm)), Part::default());
+        let mut hasher = Hasher::new(Some(algorithm));
+        let mut part = Part::default();
         hasher.update(data.as_bytes());
-        (part.digests, part.blob.size) = (hasher.finish(), data.len() as u64);
+        part.digests = hasher.finish();
+        part.blob.size = data.len() as u64;
         part
     }
 

@@ -84,7 +84,8 @@ impl Decoder {
             return Err(malformed("the last chunk is missing"));
         }
         let invalid = || Error::bad("MalformedTrailerError", "the trailer must have just the header in x-amz-trailer");
-        let (mut found, mut signature) = (None, "");
+        let mut found = None;
+        let mut signature = "";
         // Clients differ in their line ends and empty lines.
         for line in str::from_utf8(&self.text).map_err(|_| invalid())?.lines().filter(|line| !line.is_empty()) {
             match line.split_once(':').ok_or_else(invalid)? {

@@ -29,7 +29,9 @@ impl Element {
     pub fn parse(text: &[u8], root: &str) -> Result<Self> {
         let mut reader = Reader::from_str(str::from_utf8(text).map_err(Error::xml)?);
         reader.config_mut().expand_empty_elements = true;
-        let (mut current, mut parents, mut elements) = (Self::default(), Vec::new(), 0);
+        let mut current = Self::default();
+        let mut parents = Vec::new();
+        let mut elements = 0;
         loop {
             match reader.read_event().map_err(Error::xml)? {
                 Event::Start(start) if parents.len() < MAX_DEPTH && elements < MAX_ELEMENTS => {

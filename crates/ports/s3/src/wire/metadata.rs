@@ -22,7 +22,9 @@ const MAX_TAG_KEY_CHARS: usize = 128;
 const MAX_TAG_VALUE_CHARS: usize = 256;
 
 pub(crate) fn read(head: &RequestHead) -> Result<Metadata> {
-    let (mut headers, mut user_bytes, mut bytes) = (BTreeMap::new(), 0, 0);
+    let mut headers = BTreeMap::new();
+    let mut user_bytes = 0;
+    let mut bytes = 0;
     let names = head.parts.headers.keys().map(|name| name.as_str());
     for name in names.filter(|name| name.starts_with(USER_PREFIX) || CONTENT_HEADERS.contains(name)) {
         let items = head.parts.headers.get_all(name).iter().flat_map(|one| one.as_bytes().split(|byte| *byte == b','));

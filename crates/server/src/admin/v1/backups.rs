@@ -56,7 +56,8 @@ pub async fn list_last_backups(call: Call, query: InQuery<BackupsQuery>) -> Repl
     };
     let now_ms = Timestamp::from_raw(listed.now).physical().unix_ms();
     let describe = |last: v1::LastBackup| {
-        let (at, period_ms) = (Timestamp::from_raw(last.at), present(last.period_ms));
+        let at = Timestamp::from_raw(last.at);
+        let period_ms = present(last.period_ms);
         let age_ms = now_ms.saturating_sub(at.physical().unix_ms());
         LastBackup {
             label: last.repository,

@@ -33,7 +33,8 @@ struct Setting {
 pub async fn get_policy(call: Call) -> Reply<Policy> {
     let policy = call.services.balance.policy(Default::default()).await?;
     let setting = |v1::BalanceSetting { name, value, description, .. }| Setting { name, value, description };
-    let (summary, settings) = (balance_summary(&policy), policy.settings.into_iter().map(setting).collect());
+    let summary = balance_summary(&policy);
+    let settings = policy.settings.into_iter().map(setting).collect();
     Ok(Json(Policy { mode: policy.mode, paused: policy.paused, summary, settings }))
 }
 
@@ -56,7 +57,8 @@ pub struct Changed {
 #[utoipa::path(post, path = "/v1/balance", request_body = SetPolicy, responses((status = OK, body = Changed)))]
 pub async fn set_policy(call: Call, body: InBody<SetPolicy>) -> Reply<Changed> {
     let SetPolicy { name, value } = body?.0;
-    let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
+    let request_id = call.request_id.clone();
+    let actor = call.actor.clone();
     let request = v1::SetPolicyRequest { name, value, request_id, actor, timeout_ms: 0 };
     Ok(Json(Changed { changed: call.services.balance.set(request).await?.changed }))
 }

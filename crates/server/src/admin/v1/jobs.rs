@@ -167,7 +167,8 @@ pub async fn abandon_job(call: Call, path: InPath<JobPath>) -> Reply<Job> {
 }
 
 async fn change(call: &Call, job_id: u64, event: JobEvent) -> Reply<Job> {
-    let (request_id, actor) = (call.request_id.clone(), call.actor.clone());
+    let request_id = call.request_id.clone();
+    let actor = call.actor.clone();
     let request = v1::ChangeSplitJobRequest { job_id, request_id, actor, timeout_ms: 0 };
     Job::new(call.masked(call.services.distribution.jobs.change(request, event)).await?.job, None).map(Json)
 }

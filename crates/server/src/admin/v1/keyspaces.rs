@@ -64,7 +64,8 @@ fn stamp(call: &Call, command: KeyspaceCommand) -> Change {
 
 /// Changes the keyspace `name`. The service reports an unknown name like any other failed precondition.
 async fn change(call: &Call, name: String, command: KeyspaceCommand) -> Reply<Keyspace> {
-    let (mask, change) = (call.mask()?, stamp(call, command));
+    let mask = call.mask()?;
+    let change = stamp(call, command);
     let result = call.services.keyspaces.change(change, call.deadline(0)).await.map(|changed| mask.apply(changed));
     if result.as_ref().is_err_and(|error| error.reason == Reason::FailedPrecondition && !error.is_denial()) {
         let all = call.services.keyspaces.list(call.session.caller(), false, call.deadline(0)).await?;
@@ -93,7 +94,9 @@ pub async fn create_keyspace(call: Call, body: InBody<CreateKeyspace>) -> Reply<
     if prefix == Some(Key::default()) {
         return Err(ApiError::invalid("the prefix is empty: leave it out to create an empty keyspace"));
     }
-    let (prefix, request_id, actor) = (prefix.unwrap_or_default().0, call.request_id.clone(), call.actor.clone());
+    let prefix = prefix.unwrap_or_default().0;
+    let request_id = call.request_id.clone();
+    let actor = call.actor.clone();
     let request = v1::CreateKeyspaceRequest { name, prefix, adopt, request_id, actor, timeout_ms: 0 };
     let create = call.services.keyspaces.create_for(call.session.caller(), request, call.deadline(0));
     Ok(Json(call.mask()?.apply(create.await?).into()))
@@ -128,7 +131,8 @@ pub async fn adopt_keyspace(
     let rate = max_bytes_per_second
         .map(|rate| rate.0.parse().map_err(|_| ApiError::invalid("max_bytes_per_second is too large")));
     let name = path?.0.name;
-    let (max_pause_ms, max_bytes_per_second) = (pause.transpose()?.map(u64::from), rate.transpose()?);
+    let max_pause_ms = pause.transpose()?.map(u64::from);
+    let max_bytes_per_second = rate.transpose()?;
     let adopt = KeyspaceCommand::Adopt { name: name.clone(), max_pause_ms, max_bytes_per_second };
     change(&call, name, adopt.expecting(query?.0.into())).await
 }
@@ -153,7 +157,8 @@ pub async fn set_keyspace_legacy(
     query: InQuery<ExpectQuery>,
     body: InBody<SetLegacy>,
 ) -> Reply<Keyspace> {
-    let (name, refuse) = (path?.0.name, body?.0.legacy == Legacy::Refuse);
+    let name = path?.0.name;
+    let refuse = body?.0.legacy == Legacy::Refuse;
     change(&call, name.clone(), KeyspaceCommand::SetLegacy { name, refuse }.expecting(query?.0.into())).await
 }
 
@@ -200,7 +205,8 @@ pub struct SetHistory {
     responses((status = OK, body = Keyspace)),
 )]
 pub async fn set_keyspace_history(call: Call, path: InPath<KeyspacePath>, body: InBody<SetHistory>) -> Reply<Keyspace> {
-    let (name, history_ms) = (path?.0.name, body?.0.history_ms.0);
+    let name = path?.0.name;
+    let history_ms = body?.0.history_ms.0;
     change(&call, name.clone(), KeyspaceCommand::Served(ServedCommand::SetHistory { name, history_ms })).await
 }
 
@@ -222,7 +228,8 @@ pub struct SetQuota {
     responses((status = OK, body = Keyspace)),
 )]
 pub async fn set_keyspace_quota(call: Call, path: InPath<KeyspacePath>, body: InBody<SetQuota>) -> Reply<Keyspace> {
-    let (name, bytes) = (path?.0.name, body?.0.bytes.map(|bytes| bytes.0));
+    let name = path?.0.name;
+    let bytes = body?.0.bytes.map(|bytes| bytes.0);
     change(&call, name.clone(), KeyspaceCommand::Served(ServedCommand::SetQuota { name, bytes })).await
 }
 

@@ -115,13 +115,16 @@ struct GroupLoad {
 /// List the measured routes, busiest first
 #[utoipa::path(get, path = "/v1/hot-ranges", params(HotQuery), responses((status = OK, body = HotRanges)))]
 pub async fn list_hot_ranges(call: Call, query: InQuery<HotQuery>) -> Reply<HotRanges> {
-    let (limit, view) = (limit(query?.limit.unwrap_or(20), 10_000)?, call.services.nodes.view());
+    let limit = limit(query?.limit.unwrap_or(20), 10_000)?;
+    let view = call.services.nodes.view();
     let routes = view.front.coordinator().routes();
     if !routes.is_known() {
         return Err(Error::definite(Reason::Unavailable, "this node does not know the routes yet; try again").into());
     }
     let status = call.services.cluster.status(v1::GetStatusRequest { statistics: true }).await;
-    let (map, mut ranges, mut groups) = (routes.current(), Vec::new(), Vec::new());
+    let map = routes.current();
+    let mut ranges = Vec::new();
+    let mut groups = Vec::new();
     let mask = call.mask()?;
     for (group, descriptor) in &view.topology.current().groups {
         let members = status.nodes.iter().filter(|node| descriptor.replicas.keys().any(|id| id.0 == node.node_id));
@@ -143,6 +146,7 @@ pub async fn list_hot_ranges(call: Call, query: InQuery<HotQuery>) -> Reply<HotR
 
 fn hot_range(route: Route, measured: v1::RouteStatistics, complete: bool) -> HotRange {
     let v1::RouteStatistics { recent_load, load, bytes, hot_key, load_split, .. } = measured;
-    let (hot_key, split_key) = (hot_key.map(|hot| Key(hot.key)), load_split.map(|split| Key(split.key)));
+    let hot_key = hot_key.map(|hot| Key(hot.key));
+    let split_key = load_split.map(|split| Key(split.key));
     HotRange { route, recent_load, load, complete, bytes, hot_key, split_key }
 }

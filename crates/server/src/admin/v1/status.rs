@@ -39,7 +39,8 @@ pub async fn get_session(call: Call) -> Reply<Session> {
     let may_operate = !who.enforced || who.roles.iter().any(|role| role == "admin" || role == "operator");
     let may_administer = !who.enforced || who.roles.iter().any(|role| role == "admin");
     let may_monitor = call.session.caller().current_permissions()?.is_monitor();
-    let (user, grpc_address) = (who.enforced.then_some(who.user), call.services.nodes.view().grpc_address.clone());
+    let user = who.enforced.then_some(who.user);
+    let grpc_address = call.services.nodes.view().grpc_address.clone();
     let cluster_id = call.services.cluster_id.to_string();
     Ok(Json(Session { user, may_monitor, may_operate, may_administer, cluster_id, grpc_address }))
 }
@@ -70,7 +71,8 @@ struct NodeStatus {
 /// The status code is 200 whatever the verdict.
 #[utoipa::path(get, path = "/v1/status", responses((status = OK, body = Status)))]
 pub async fn get_status(call: Call) -> Reply<Status> {
-    let (services, timeout_ms) = (&call.services, CATALOG_TIMEOUT_MS);
+    let services = &call.services;
+    let timeout_ms = CATALOG_TIMEOUT_MS;
     let failed = v1::ListSplitJobsRequest { phases: vec![Phase::Failed.into()], timeout_ms, ..Default::default() };
     let view = services.nodes.view();
     let service = HistoryService(view.front.clone(), services.cluster_id);
@@ -101,7 +103,8 @@ pub async fn get_status(call: Call) -> Reply<Status> {
         feeds: feeds.ok(),
         clock_unix_ms: view.clock.wall().unix_ms(),
     };
-    let (health, nodes) = (assess(&observed), observed.nodes.into_iter().map(node).collect());
+    let health = assess(&observed);
+    let nodes = observed.nodes.into_iter().map(node).collect();
     let history = history.ok().as_ref().map(History::from);
     Ok(Json(Status { cluster_id: status.cluster_id, history, node_id: view.node.0, health, nodes }))
 }

@@ -62,8 +62,10 @@ struct Requests {
 /// Get the cluster's throughput and latency over the last ten minutes
 #[utoipa::path(get, path = "/v1/traffic", responses((status = OK, body = Traffic)))]
 pub async fn get_traffic(call: Call) -> Json<Traffic> {
-    let (nodes, now_ms) = (&call.services.nodes, unix_ms());
-    let (mut histories, mut silent_nodes) = (vec![nodes.view().front.metrics().traffic.history()], Vec::new());
+    let nodes = &call.services.nodes;
+    let now_ms = unix_ms();
+    let mut histories = vec![nodes.view().front.metrics().traffic.history()];
+    let mut silent_nodes = Vec::new();
     let others = nodes.others();
     let fetches = others.keys().map(|node| call.services.cluster.traffic_of(*node, Instant::now() + TIMEOUT));
     for (node, history) in others.keys().zip(join_all(fetches).await) {
@@ -126,12 +128,14 @@ fn requests<'a>(histograms: impl Iterator<Item = (&'a v1::TrafficSample, &'a Vec
     let per_second = rates.iter().sum();
     // Interpolates within the bucket, like `histogram_quantile` in Prometheus.
     let quantile_ms = |quantile: f64| {
-        let (mut rank, mut lower): (f64, f64) = (quantile * per_second, 0.0);
+        let mut rank: f64 = quantile * per_second;
+        let mut lower: f64 = 0.0;
         for (&rate, &upper) in rates.iter().zip(&bounds) {
             if rank < rate {
                 return Some(1_000.0 * (lower + (upper - lower) * rank / rate));
             }
-            (rank, lower) = (rank - rate, upper);
+            rank -= rate;
+            lower = upper;
         }
         None
     };
@@ -148,7 +152,8 @@ mod tests {
             let sample = |&age_ms| v1::TrafficSample { age_ms, duration_ms, reads: reads.into(), ..Default::default() };
             v1::TrafficHistory { samples: ages.iter().map(sample).collect() }
         };
-        let (busy, late) = (history(&[5_100, 100], 5_000, &[490]), history(&[4_000], 4_000, &[0, 0, 8]));
+        let busy = history(&[5_100, 100], 5_000, &[490]);
+        let late = history(&[4_000], 4_000, &[0, 0, 8]);
         let points = merge(&[busy, late, history(&[5_000], 5_000, &[])], 1_000_100);
         let [Point { at_unix_ms: 995_000, nodes: 3, reads, writes, .. }] = &points[..] else { panic!("other points") };
         let micros = |ms: Option<f64>| ms.map(|ms| (ms * 1_000.0).round());

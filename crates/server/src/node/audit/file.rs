@@ -23,7 +23,8 @@ pub fn append(path: &Path, lines: &str) -> io::Result<()> {
         // The umask may have taken the access of the group, through which a collector reads.
         file.set_permissions(Permissions::from_mode(0o640))?;
     }
-    let (metadata, mut last) = (file.metadata()?, [0]);
+    let metadata = file.metadata()?;
+    let mut last = [0];
     // A crash or a full disk may have left part of a line, which must not spoil the next one.
     if metadata.len() > 0 && File::open(path)?.read_at(&mut last, metadata.len() - 1)? == 1 && last != *b"\n" {
         file.write_all(b"\n")?;

@@ -56,7 +56,8 @@ impl Exporter {
 
     /// Writes once per second, and once more after `stop`.
     pub async fn run(mut self, nodes: Arc<Nodes>, local: Arc<LocalEvents>, stop: CancellationToken) {
-        let (coordinator, mut is_last) = (nodes.view().front.coordinator(), false);
+        let coordinator = nodes.view().front.coordinator();
+        let mut is_last = false;
         let warn = |why: Option<String>| {
             let advice = "the node keeps a limited number of events, and writes them once you have corrected that";
             nodes.repairs.warn("audit", why.map(|why| format!("cannot write log.audit_file: {why}; {advice}")));
@@ -90,7 +91,8 @@ impl Exporter {
     }
 
     fn add_cluster_event(&mut self, AuditEvent { seq, at_unix_ms, actor, action, subject, details }: AuditEvent) {
-        let (time, first) = (UNIX_EPOCH + Duration::from_millis(at_unix_ms), self.cursor + 1);
+        let time = UNIX_EPOCH + Duration::from_millis(at_unix_ms);
+        let first = self.cursor + 1;
         if seq > first {
             let details = format!("the catalog no longer has events {first} to {}", seq - 1);
             tracing::warn!(details, "log.audit_file has a gap");
@@ -136,7 +138,8 @@ impl Exporter {
 
 /// The retained events after `cursor`. The catalog lists only its newest events, so the first read finds how many.
 async fn read_after(coordinator: &Coordinator, cursor: u64) -> Result<Vec<AuditEvent>, Error> {
-    let (mut limit, deadline) = (1, Instant::now() + READ_TIMEOUT);
+    let mut limit = 1;
+    let deadline = Instant::now() + READ_TIMEOUT;
     loop {
         let mut events = read_audit(coordinator, limit, deadline).await?;
         let missing = events.last().map_or(0, |newest| newest.seq.saturating_sub(cursor));

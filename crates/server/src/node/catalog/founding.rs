@@ -83,7 +83,8 @@ pub fn founding_grants(group: GroupId, coordinator: Arc<Coordinator>) -> GrantSo
 pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogCommand, Error> {
     let bootstrap = &config.bootstrap;
     let nodes = bootstrap.nodes.iter().map(|node| {
-        let (address, admin_address) = (node.grpc.as_str().to_owned(), node.admin.as_str().to_owned());
+        let address = node.grpc.as_str().to_owned();
+        let admin_address = node.admin.as_str().to_owned();
         (node.id, BootstrapNode { address, admin_address })
     });
     let settings = CatalogSettings {

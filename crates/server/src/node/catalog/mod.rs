@@ -102,7 +102,9 @@ async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirm
     let mut history = HistoryCheck::default();
     coordinator.set_route_lease(Some(Instant::now()));
     loop {
-        let (began, before, meta) = (Instant::now(), position(), read_meta(coordinator).await);
+        let began = Instant::now();
+        let before = position();
+        let meta = read_meta(coordinator).await;
         if history.is_lost(coordinator, caches, before, meta.as_deref()).await {
             return;
         }
@@ -132,7 +134,8 @@ pub async fn read_meta(coordinator: &Coordinator) -> Option<Box<Meta>> {
 
 /// Keeps one watch on each node that [`sources::select`] names. Runs until it is dropped.
 async fn watch_sources(me: &str, seeds: &[String], caches: &CatalogCaches, mut confirmed: watch::Receiver<bool>) {
-    let (mut topology, mut replica_is_current) = (caches.topology.subscribe(), caches.replica_is_current.subscribe());
+    let mut topology = caches.topology.subscribe();
+    let mut replica_is_current = caches.replica_is_current.subscribe();
     let mut watches: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         let scope = Scope::new(*confirmed.borrow_and_update(), *replica_is_current.borrow_and_update());

@@ -30,7 +30,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Watches the node at each IP address of `address` after `delay`, since only some may know the catalog. Resolves the
 /// name again and reconnects whenever a watch ends. Runs until it is dropped.
 pub(super) async fn follow(address: String, caches: CatalogCaches, delay: Duration) {
-    let (address, caches) = (&address, &caches);
+    let address = &address;
+    let caches = &caches;
     let resolve_after = |delay| async move {
         tokio::time::sleep(delay).await;
         each_address(&caches.dialer, address).await
@@ -42,7 +43,8 @@ pub(super) async fn follow(address: String, caches: CatalogCaches, delay: Durati
         dialer.target()
     };
     let mut resolving = pin!(resolve_after(delay).fuse());
-    let (mut watches, mut watched) = (FuturesUnordered::new(), BTreeSet::new());
+    let mut watches = FuturesUnordered::new();
+    let mut watched = BTreeSet::new();
     loop {
         tokio::select! {
             biased;
@@ -76,7 +78,8 @@ async fn follow_node(dialer: &Dialer, address: &str, caches: &CatalogCaches) -> 
 
 async fn follow_topology(channel: Channel, caches: &CatalogCaches) -> Result<(), FollowError> {
     let topology = &caches.topology;
-    let (known_revision, cluster_id) = (topology.current().revision, caches.cluster.to_string());
+    let known_revision = topology.current().revision;
+    let cluster_id = caches.cluster.to_string();
     let request = v1::WatchTopologyRequest { known_revision, cluster_id, only_nodes: false };
     let mut updates = ClusterClient::new(channel).watch_topology(request).await?.into_inner();
     while let Some(next) = updates.message().await? {
@@ -88,7 +91,8 @@ async fn follow_topology(channel: Channel, caches: &CatalogCaches) -> Result<(),
 async fn follow_routes(channel: Channel, caches: &CatalogCaches) -> Result<(), FollowError> {
     let routes = &caches.routes;
     let mut client = DistributionClient::new(channel);
-    let (known_version, cluster_id) = (routes.current().version().0, caches.cluster.to_string());
+    let known_version = routes.current().version().0;
+    let cluster_id = caches.cluster.to_string();
     let mut events = client.watch_routes(v1::WatchRoutesRequest { known_version, cluster_id }).await?.into_inner();
     let mut parts: Vec<Route> = Vec::new();
     while let Some(event) = events.message().await? {

@@ -142,7 +142,8 @@ mod tests {
             nodes: [1, 2].map(node).into(),
         };
         run(&mut catalog, 1, CatalogCommandKind::Bootstrap(Box::new(bootstrap)));
-        let (now, long_ago) = (Some(Duration::ZERO), Some(CONTACT_TIMEOUT));
+        let now = Some(Duration::ZERO);
+        let long_ago = Some(CONTACT_TIMEOUT);
         let known = catalog.topology();
         let newer = Topology { revision: known.revision + 1, ..known.clone() };
         let table = [

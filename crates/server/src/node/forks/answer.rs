@@ -48,7 +48,8 @@ pub struct Answer {
 /// Answers questions from now on.
 pub fn serve(peers: &PeerPool, nodes: &Arc<Nodes>, log: &Arc<NodeLog>) {
     // Use weak references, so that the peer pool does not keep `nodes` or `log` alive.
-    let (nodes, log) = (Arc::downgrade(nodes), Arc::downgrade(log));
+    let nodes = Arc::downgrade(nodes);
+    let log = Arc::downgrade(log);
     peers.serve_port(PORT, move |_, question| {
         let parts = nodes.upgrade().zip(log.upgrade());
         Box::pin(async move {
@@ -86,7 +87,8 @@ pub fn committed(group: &Group) -> Option<Fingerprint> {
 /// corruption.
 pub async fn read(log: &NodeLog, group: &Group, committed: Option<Fingerprint>, other: u64, window: u64) -> Excerpt {
     let mut log = log.group(group.id());
-    let (mut reader, mut excerpt) = (log.get_log_reader().await, Excerpt { committed, ..Excerpt::default() });
+    let mut reader = log.get_log_reader().await;
+    let mut excerpt = Excerpt { committed, ..Excerpt::default() };
     excerpt.last_index = excerpt.commit_index();
     if let Ok(state) = log.get_log_state().await {
         excerpt.last_index = excerpt.last_index.max(state.last_log_id.map_or(0, |id| id.index));

@@ -136,8 +136,10 @@ impl ForkCheck {
 
     /// Returns evidence of a fork that the leader's message contains by itself, without a log comparison.
     fn evidence_in(&self, vote: Vote, mut ids: impl Iterator<Item = LogId>) -> Option<String> {
-        let (committed, mine) = (answer::committed(&self.group), self.vote());
-        let (leader, term) = (vote.leader_id.voted_for, vote.leader_id.term);
+        let committed = answer::committed(&self.group);
+        let mine = self.vote();
+        let leader = vote.leader_id.voted_for;
+        let term = vote.leader_id.term;
         if mine.committed && mine.leader_id.term == term && mine.leader_id.voted_for != leader {
             return Some(format!("nodes {} and {leader} have both led term {term}", mine.leader_id.voted_for));
         }
@@ -193,7 +195,8 @@ impl ForkCheck {
         let result = match self.examine(sender, evidence.clone()).await {
             Ok(result) => result,
             Err(error) if evidence.is_none() && self.peers.inbound_age(sender.node) > Some(MAX_UNASKED) => {
-                let (group, node) = (self.group.id(), sender.node);
+                let group = self.group.id();
+                let node = sender.node;
                 tracing::info!(%group, %node, error, "cannot compare the logs; checking only the ids of entries");
                 Ok(())
             }
@@ -206,8 +209,11 @@ impl ForkCheck {
     /// Compares the logs. The inner result is the verdict. The outer error means that there is none yet: the sender did
     /// not answer, or a fork is suspected but unproven.
     async fn examine(&self, sender: Sender, evidence: Option<String>) -> Result<Result<(), String>, String> {
-        let (node, group, committed) = (sender.node, self.group.id(), answer::committed(&self.group));
-        let (must_have_committed, index) = (self.must_have_committed(sender), committed.map_or(0, |last| last.index));
+        let node = sender.node;
+        let group = self.group.id();
+        let committed = answer::committed(&self.group);
+        let must_have_committed = self.must_have_committed(sender);
+        let index = committed.map_or(0, |last| last.index);
         if self.group.raft().metrics().borrow_watched().last_log_index.is_none() && evidence.is_none() {
             // Raft's metrics are also empty until its task has first run, and a leader may be faster.
             return if committed.is_none() { Ok(Ok(())) } else { Err("this replica is starting".to_owned()) };

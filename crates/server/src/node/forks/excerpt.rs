@@ -101,7 +101,8 @@ impl Excerpt {
 
     /// Takes a [`WINDOW`] on each side of index `shared` from a store's landmarks, which are complete up to `applied`.
     pub fn set_landmarks(&mut self, all: &[Landmark], applied: u64, shared: u64) {
-        let (middle, window) = (all.partition_point(|one| one.index <= shared), WINDOW as usize);
+        let middle = all.partition_point(|one| one.index <= shared);
+        let window = WINDOW as usize;
         let near = all.iter().take(middle + window).skip(middle.saturating_sub(window));
         self.landmarks = near.map(Fingerprint::of_landmark).collect();
         self.landmarks_through = all.get(middle + window).map_or(applied, |next| next.index - 1);
@@ -159,7 +160,8 @@ mod tests {
             match *word.as_bytes() {
                 [b'|'] => log.committed = log.entries.last().map(|last| Fingerprint { checksum: None, ..*last }),
                 [term, content] => {
-                    let (term, checksum) = (u64::from(term - b'0'), Some(content.into()));
+                    let term = u64::from(term - b'0');
+                    let checksum = Some(content.into());
                     log.entries.push(Fingerprint { index, term, checksum });
                     log.last_index = index;
                 }

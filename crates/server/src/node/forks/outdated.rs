@@ -56,7 +56,8 @@ impl Outdated {
         let evidence = found.expect("`self` keeps the channel open");
         nodes.repairs.forks.set_outdated();
         tracing::error!(%evidence, "this node has served from an outdated log; it stays until its groups can spare it");
-        let (path, text) = (data.root().join(offline::OUTDATED), evidence.clone());
+        let path = data.root().join(offline::OUTDATED);
+        let text = evidence.clone();
         if let Err(error) = aside(move || durable::write(&path, text.as_bytes())).await {
             tracing::warn!(%error, "cannot record that; if the node restarts, it stops serving at once");
         }
@@ -76,7 +77,8 @@ fn has_served(directory: &GroupDirectory) -> bool {
 
 /// Evaluates `drover node can-stop` for the groups of this node.
 async fn is_spare(nodes: &Nodes) -> bool {
-    let (me, topology) = (nodes.view().node.0, nodes.view().topology.current());
+    let me = nodes.view().node.0;
+    let topology = nodes.view().topology.current();
     let groups = encode_topology(&topology).groups.into_iter();
     let groups = groups.filter(|group| group.replicas.iter().any(|replica| replica.node_id == me));
     let groups: Vec<_> = groups

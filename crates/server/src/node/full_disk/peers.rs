@@ -23,7 +23,8 @@ const DOWN_AFTER: Duration = Duration::from_secs(5);
 
 /// Never returns.
 pub(super) async fn follow(nodes: &Nodes, short: &ShortOfSpace, mut disk: watch::Receiver<DiskState>) {
-    let (view, mut peers) = (nodes.view(), Peers::default());
+    let view = nodes.view();
+    let mut peers = Peers::default();
     loop {
         view.front.set_peer_disks(view.node, peers.disks.clone());
         let own = *disk.borrow();
@@ -84,7 +85,9 @@ mod tests {
 
     #[test]
     fn a_full_peer_is_polled_often_and_stays_full_until_it_counts_as_down() {
-        let (mut peers, start, own) = (Peers::default(), Instant::now(), DiskState::after(None, 1 << 40, 100));
+        let mut peers = Peers::default();
+        let start = Instant::now();
+        let own = DiskState::after(None, 1 << 40, 100);
         let full = v1::NodeStatus { node_id: 2, disk_full: true, disk_free_bytes: 110, ..Default::default() };
         let silent = v1::NodeStatus { node_id: 2, error: "no response".to_owned(), ..Default::default() };
         for (seconds, status, is_full) in

@@ -34,8 +34,8 @@ pub(super) fn start(
 }
 
 fn advertise(config: &Config, nodes: &Arc<Nodes>) -> Peers {
-    let (keyspace, scheme) =
-        (config.etcd_keyspace(), if nodes.view().tls.dialer().is_tls() { "https" } else { "http" });
+    let keyspace = config.etcd_keyspace();
+    let scheme = if nodes.view().tls.dialer().is_tls() { "https" } else { "http" };
     let address = config.advertised_etcd().expect("the port has a listen address");
     nodes.advertise(keyspace, format!("{scheme}://{address}"));
     Peers { nodes: Arc::clone(nodes), keyspace: keyspace.to_owned(), scheme, reported: Mutex::default() }

@@ -67,7 +67,8 @@ pub(crate) struct Ports {
 impl Ports {
     pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
         let stop = CancellationToken::new();
-        let (metrics, authority) = (Arc::new(Metrics::new()), Authority::new(config.enforces_authentication()));
+        let metrics = Arc::new(Metrics::new());
+        let authority = Authority::new(config.enforces_authentication());
         if let Some(certificates) = &tls.certificates {
             authority.follow_cluster_key(Arc::clone(certificates));
         }
@@ -84,13 +85,15 @@ impl Ports {
         let grpc = listen_for_nodes("node.grpc_listen", config.node.grpc_listen).await?;
         let mut optional = Vec::new();
         for (spec, address) in config.ports() {
-            let (socket, limits) = (listen(spec.setting, address).await?, ConnectionLimits::per_port(config));
+            let socket = listen(spec.setting, address).await?;
+            let limits = ConnectionLimits::per_port(config);
             let port = ingress.port(spec.name, limits.clients, limits.reserved);
             let keyspaces = spec.serves.iter().map(|served| {
                 let step = served.protocol.has_revisions().then(|| config.etcd_timestamp_step());
                 ingress.serve(served.name(config), served.protocol.name, step)
             });
-            let (acceptor, metrics) = (Arc::clone(&tls.acceptor), Arc::clone(&metrics));
+            let acceptor = Arc::clone(&tls.acceptor);
+            let metrics = Arc::clone(&metrics);
             let (_, start) = STARTS.iter().find(|(name, _)| *name == spec.name).expect("every port has a row");
             optional.push(start(
                 config,
@@ -100,7 +103,8 @@ impl Ports {
         tls.report(&metrics, stop.clone());
         let readiness = Arc::new(ReadinessSlot::new());
         let admin = admin.map(|admin| {
-            let (readiness, metrics) = (Arc::clone(&readiness), Arc::clone(&metrics));
+            let readiness = Arc::clone(&readiness);
+            let metrics = Arc::clone(&metrics);
             tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
         });
         Ok(Self { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop })
@@ -110,8 +114,8 @@ impl Ports {
 /// Describes the node's ports for the catalog.
 pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
     let ports = config.ports().flat_map(|(port, listen)| {
-        let (scheme, address) =
-            (port.schemes[usize::from(has_tls)], config.advertised(listen, (port.advertise)(config)));
+        let scheme = port.schemes[usize::from(has_tls)];
+        let address = config.advertised(listen, (port.advertise)(config));
         port.serves.iter().map(move |served| {
             AdvertisedPort::capability(served.protocol.name, served.name(config), scheme, address.as_str())
         })
@@ -120,7 +124,8 @@ pub(super) fn capabilities(config: &Config, has_tls: bool) -> Vec<String> {
 }
 
 fn start_aws(config: &Config, Bound { socket, port, keyspaces, acceptor, metrics, stop, .. }: Bound) -> Started {
-    let (limit, per_queue) = (config.sqs.max_sampled_queues as usize, config.sqs.metrics_per_queue);
+    let limit = config.sqs.max_sampled_queues as usize;
+    let per_queue = config.sqs.metrics_per_queue;
     let backlogs = drover_aws::sqs::report_backlogs(keyspaces[1].clone(), limit, per_queue);
     let apis = [drover_aws::dynamodb::api(), drover_aws::sqs::api()].into_iter().zip(keyspaces).collect();
     let server = drover_aws::Server::listen(config, socket, port, apis, acceptor, metrics, &stop);

@@ -20,7 +20,8 @@ pub fn start(
     readiness: &Arc<ReadinessSlot>,
     leaving: CancellationToken,
 ) {
-    let (view, previous) = (nodes.view(), blocking::here(|| data.known_ports()));
+    let view = nodes.view();
+    let previous = blocking::here(|| data.known_ports());
     let listed = list(config, &previous, view.tls.dialer().is_tls());
     readiness.set_ports(NodePorts { listed, front: Arc::clone(&view.front), leaving });
     nodes.report_ports(readiness);

@@ -21,7 +21,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 pub(super) async fn count(front: &Front) {
     let mut last_error = None;
     loop {
-        let (map, due) = (front.coordinator().routes().current(), Instant::now() + INTERVAL);
+        let map = front.coordinator().routes().current();
+        let due = Instant::now() + INTERVAL;
         for (group, parts) in replicas(front, &map) {
             let stored: Vec<_> = parts.iter().filter_map(|part| stored(&group, part)).flatten().collect();
             let store = group.fsm().store();
@@ -30,7 +31,8 @@ pub(super) async fn count(front: &Front) {
             let _ =
                 blocking::aside(move || setting.set_counted(stored.iter().map(|(shard, keys)| (*shard, keys)))).await;
             while !parts.is_empty() {
-                let (store, started) = (Arc::clone(&store), Instant::now());
+                let store = Arc::clone(&store);
+                let started = Instant::now();
                 match blocking::aside(move || store.advance_counts()).await {
                     // A step blocks apply, which gets as much time again.
                     Ok(Ok(true)) if Instant::now() < due => sleep(started.elapsed()).await,

@@ -32,7 +32,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Runs until it is dropped.
 pub async fn run(front: Arc<Front>, peers: Arc<PeerPool>) {
     // The front keeps the pool and the metrics.
-    let (asked, scraped) = (Arc::downgrade(&front), Arc::downgrade(&front));
+    let asked = Arc::downgrade(&front);
+    let scraped = Arc::downgrade(&front);
     peers.serve_port(PORT, move |_, question| Box::pin(answer(asked.upgrade(), question)));
     front.metrics().on_scrape(move |metrics| {
         let Some(front) = scraped.upgrade() else { return };
@@ -77,14 +78,17 @@ async fn answer(front: Option<Arc<Front>>, question: Bytes) -> Result<Option<Byt
 }
 
 async fn compare(front: &Front, peers: &PeerPool) -> Result<(), Error> {
-    let (coordinator, before) = (front.coordinator(), front.quota_usage());
+    let coordinator = front.coordinator();
+    let before = front.quota_usage();
     let now = coordinator.next_timestamp(front.deadline(0, None)).await?;
     let question = Bytes::from(Question { now: now.raw(), usage: before.clone() }.encode_to_vec());
     let deadline = tokio::time::Instant::now() + ANSWER_TIMEOUT;
     let others = join_all(peers.nodes().into_iter().map(|node| peers.ask_port(node, PORT, question.clone(), deadline)));
     let (others, own) = tokio::join!(others, tokio::time::timeout_at(deadline, local::report(front, now)));
     let answers = others.into_iter().filter_map(|answer| Answer::decode(answer.ok()??).ok()).chain(own.ok());
-    let (counts, map, mut usage) = (Counts::new(answers), coordinator.routes().current(), BTreeMap::new());
+    let counts = Counts::new(answers);
+    let map = coordinator.routes().current();
+    let mut usage = BTreeMap::new();
     let mut changes = Vec::new();
     for keyspace in map.keyspaces().iter() {
         let Some(quota) = keyspace.quota else { continue };

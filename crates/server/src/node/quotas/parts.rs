@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn an_incomplete_count_can_exceed_a_quota_but_not_lift_it() {
-        let (within, over) = (Quota::new(100), Quota::new(100).after(101));
+        let within = Quota::new(100);
+        let over = Quota::new(100).after(101);
         for (quota, bytes, is_complete, expected) in [
             (within, 100, true, None),
             (within, 101, true, Some(101)),

@@ -52,8 +52,10 @@ pub(super) async fn open_log(
 ) -> Result<Option<(NodeLog, LogDir)>, NodeError> {
     let mut first = Some(open);
     let mut opener = move || -> OpenLog { first.take().unwrap_or_else(|| Box::new(NodeLog::open)) };
-    let (seeds, started) = (seeds(config, data), Instant::now());
-    let (mut finding, mut last_message) = (Finding::default(), String::new());
+    let seeds = seeds(config, data);
+    let started = Instant::now();
+    let mut finding = Finding::default();
+    let mut last_message = String::new();
     // The evidence of the last round, and the survey that allowed acting on it.
     let mut before: Option<(String, Option<Survey>)> = None;
     loop {

@@ -22,9 +22,11 @@ const SPARE_DIVISOR: u64 = 8;
 impl Replicas {
     /// Runs until it is dropped.
     pub(super) async fn follow_absences(self: Arc<Self>) {
-        let (mut away_since, mut policy) = (BTreeMap::<NodeId, Instant>::new(), Policy::default());
+        let mut away_since = BTreeMap::<NodeId, Instant>::new();
+        let mut policy = Policy::default();
         loop {
-            let (peers, disk) = (&self.parts.peers, *self.disk.borrow());
+            let peers = &self.parts.peers;
+            let disk = *self.disk.borrow();
             let (connected, away): (BTreeSet<_>, BTreeSet<_>) =
                 peers.nodes().into_iter().partition(|node| peers.is_connected(*node));
             away_since.retain(|node, _| away.contains(node));

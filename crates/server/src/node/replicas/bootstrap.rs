@@ -59,7 +59,8 @@ impl Replicas {
             if !catalog::exists_elsewhere(&caches.dialer, &self.seeds, caches.cluster).await {
                 return true;
             }
-            let (mut registered, mut topology) = (self.parts.registered.clone(), caches.topology.subscribe());
+            let mut registered = self.parts.registered.clone();
+            let mut topology = caches.topology.subscribe();
             if registered.wait_for(|registered| *registered).await.is_err() {
                 return false;
             }

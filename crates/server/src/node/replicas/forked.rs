@@ -27,7 +27,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Replicas {
     pub(super) async fn stop_forked(&self, group: &Group, replica: ReplicaId, evidence: &str) {
-        let (id, why) = (group.id(), format!("{FORKED}{evidence}"));
+        let id = group.id();
+        let why = format!("{FORKED}{evidence}");
         self.mark(id, replica, Cause::Forked, &why);
         tracing::error!(group = %id, %why, "the replica has stopped; `drover health` says how to export its writes");
         self.parts.service.withdraw(id);
@@ -58,7 +59,8 @@ impl Replicas {
 
     /// Stops the replicas of groups that only a lost history has created. A node that knew of them has restarted since.
     pub(super) async fn stop_unknown_groups(self: Arc<Self>) {
-        let (records, mut registered) = (self.parts.records.here(), self.parts.registered.clone());
+        let records = self.parts.records.here();
+        let mut registered = self.parts.registered.clone();
         // A leader that has applied this node's registration has applied all that the node knew before it started.
         if registered.wait_for(|is_registered| *is_registered).await.is_err() {
             return;
@@ -123,7 +125,8 @@ impl Replicas {
     }
 
     async fn set_fork_aside(&self, group: GroupId, replica: ReplicaId) -> io::Result<()> {
-        let (env, dir) = (self.env.clone(), self.parts.data.group(group));
+        let env = self.env.clone();
+        let dir = self.parts.data.group(group);
         if !blocking::here(|| self.check_own_files().and_then(|()| dir.try_exists()))? {
             return Ok(());
         }

@@ -58,7 +58,8 @@ impl Replicas {
 
     /// Keeps the replica from leading whenever its store has failed. Runs until it is dropped.
     pub(super) async fn contain_damage(self: Arc<Self>, group: Arc<Group>, replica: ReplicaId) {
-        let (id, fsm) = (group.id(), group.fsm());
+        let id = group.id();
+        let fsm = group.fsm();
         while fsm.failure().wait_for(Option::is_some).await.is_ok() && fsm.fatal_failure().borrow().is_none() {
             tokio::select! {
                 () = self.wait_until_sound(&group, replica) => {}
@@ -78,9 +79,12 @@ impl Replicas {
 
     /// Tries the store's files until they pass. It never returns after proof, or if the store must be opened again.
     async fn wait_until_sound(&self, group: &Group, replica: ReplicaId) {
-        let (id, fsm) = (group.id(), group.fsm());
+        let id = group.id();
+        let fsm = group.fsm();
         let reason = || fsm.failure().borrow().clone().unwrap_or_default().replace(&format!("; {REPLACE_REPLICA}"), "");
-        let (mut grade, mut latest, mut is_offered) = (fsm.failure_grade(), String::new(), false);
+        let mut grade = fsm.failure_grade();
+        let mut latest = String::new();
+        let mut is_offered = false;
         if grade != Grade::Proof {
             tracing::warn!(group = %id, why = %reason(), "the replica's store has failed; checking whether that passes");
         }
@@ -100,7 +104,8 @@ impl Replicas {
                 // One error may hit every store of the node, so only a marked one is read whole.
                 let is_marked = self.parts.untrusted.get(id, replica).is_some();
                 check::verify_tables(fsm, &format!("{} {latest}", reason()), is_marked).await?;
-                let (fsm, scratch) = (fsm.clone(), fsm.scratch_path().with_extension("check"));
+                let fsm = fsm.clone();
+                let scratch = fsm.scratch_path().with_extension("check");
                 aside(move || check::verify_control_files(&fsm, &scratch)).await
             };
             grade = match checked.await {

@@ -198,8 +198,10 @@ impl Replicas {
 
     /// Returns a function that lets the leaders log, and the peers send, what a cluster version allows.
     pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
-        let (peers, votes) = (Arc::clone(&self.parts.peers), self.parts.log.votes());
-        let (known, wall) = (self.version.clone(), Arc::clone(&self.parts.time.wall));
+        let peers = Arc::clone(&self.parts.peers);
+        let votes = self.parts.log.votes();
+        let known = self.version.clone();
+        let wall = Arc::clone(&self.parts.time.wall);
         move |version| {
             known.send_replace(version);
             if version >= features::VOTE_COUNTS {
@@ -228,7 +230,8 @@ impl Replicas {
         super::spawn_until(stop, Arc::clone(self).delete_replaced());
         super::spawn_until(stop, Arc::clone(self).stop_unknown_groups());
         super::spawn_until(stop, Arc::clone(self).yield_if_unreachable());
-        let (data, options) = (Arc::clone(&self.parts.data), self.options.clone());
+        let data = Arc::clone(&self.parts.data);
+        let options = self.options.clone();
         if options.promised_ms > options.election_max_ms {
             tokio::spawn(async move {
                 // After this wait, all leases granted under the previous, longer timeout have expired.

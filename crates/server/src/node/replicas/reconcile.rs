@@ -76,7 +76,8 @@ impl Replicas {
 
     /// Opens the replicas again whose reopening is due. Returns false while any is still to come.
     async fn reopen(self: &Arc<Self>, stop: &CancellationToken) -> bool {
-        let (faults, disk) = (self.faults().subscribe().borrow().clone(), *self.disk.borrow());
+        let faults = self.faults().subscribe().borrow().clone();
+        let disk = *self.disk.borrow();
         // Do not wait for the whole reserve: consumers may need the replica to free it.
         let has_space = !disk.exhausted && disk.free_bytes > 0;
         let due = faults.iter().filter(|(_, fault)| {

@@ -47,7 +47,8 @@ impl Replicas {
             Ok(running) => {
                 self.parts.directory.set(group, Replica::Starting);
                 let rpcs = RpcTracker::new(stop.clone());
-                let (log, peers) = (Arc::clone(&self.parts.log), Arc::clone(&self.parts.peers));
+                let log = Arc::clone(&self.parts.log);
+                let peers = Arc::clone(&self.parts.peers);
                 let check = Arc::new(ForkCheck::new(Arc::clone(&running), log, peers, Arc::clone(&self.parts.nodes)));
                 let forks = Arc::downgrade(&check);
                 let tasks =
@@ -66,7 +67,8 @@ impl Replicas {
     }
 
     async fn try_open(&self, id: GroupId, replica: ReplicaId) -> Result<Arc<Group>, String> {
-        let (env, dir) = (self.env.clone(), self.parts.data.group(id));
+        let env = self.env.clone();
+        let dir = self.parts.data.group(id);
         self.preserve_fork(id, replica).await?;
         let damage = match self.parts.untrusted.get(id, replica) {
             Some(mark) if mark.cause != Cause::Damaged && guards::on(Guard::UntrustedStaysOut) => return Err(mark.why),
@@ -94,7 +96,8 @@ impl Replicas {
         let directory = Arc::clone(&self.parts.directory);
         let network =
             network.with_snapshot_check(move |file| check::verify_snapshot_file(directory.running(id), file).boxed());
-        let (acknowledgements, peers) = (network.acknowledgements(), Arc::clone(&self.parts.peers));
+        let acknowledgements = network.acknowledgements();
+        let peers = Arc::clone(&self.parts.peers);
         let network = AnyNetwork::new(network)
             .with_lease_check(peers.lease_check())
             .with_vote_counts(acknowledgements, move |node| peers.poll_votes(node));
@@ -140,12 +143,14 @@ impl Replicas {
         rpcs: RpcTracker,
     ) {
         let id = group.id();
-        let (mut tasks, gate) = (tokio::task::JoinSet::new(), self.parts.nodes.view().gate.clone());
+        let mut tasks = tokio::task::JoinSet::new();
+        let gate = self.parts.nodes.view().gate.clone();
         if id == GroupId::DEFAULT {
             let caches = self.parts.caches.clone();
             tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()));
         }
-        let (coordinator, timestamps) = (Arc::clone(&self.parts.coordinator), Arc::clone(&self.parts.time.timestamps));
+        let coordinator = Arc::clone(&self.parts.coordinator);
+        let timestamps = Arc::clone(&self.parts.time.timestamps);
         group.keep_history(kept_history::source(id, coordinator, timestamps, Arc::clone(&self.short_of_space))).await;
         group.run().await;
         if stop.is_cancelled() {
@@ -166,7 +171,8 @@ impl Replicas {
         self.parts.service.deliver(id, record.id, Arc::new(endpoint));
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
-            let (wall, others) = (Arc::clone(&self.parts.time.wall), Arc::clone(&self.parts.nodes));
+            let wall = Arc::clone(&self.parts.time.wall);
+            let others = Arc::clone(&self.parts.nodes);
             let oracle = Oracle::new(Arc::clone(&group), wall, Some(others), self.oracle.clone());
             self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
             self.parts.time.oracle.attach(&oracle);
@@ -221,8 +227,10 @@ impl Replicas {
     /// Stops this replica, and no other, if Raft exits after a log or apply failure, or if its rows may be wrong.
     async fn watch(&self, group: &Arc<Group>, replica: ReplicaId, stop: &CancellationToken) {
         // The metrics change with every entry. The vote rarely does, and its watch closes when Raft exits.
-        let (metrics, mut vote) = (group.raft().metrics(), group.raft().watch_vote_progress());
-        let (mut fatal, mut divergence) = (group.fsm().fatal_failure(), group.fsm().divergence());
+        let metrics = group.raft().metrics();
+        let mut vote = group.raft().watch_vote_progress();
+        let mut fatal = group.fsm().fatal_failure();
+        let mut divergence = group.fsm().divergence();
         let store = group.fsm().failure();
         loop {
             let running = metrics.borrow_watched().running_state.clone();

@@ -82,7 +82,8 @@ impl Replicas {
     fn successor(&self, group: &Group, wanted: Successors<'_>, tried: &BTreeSet<NodeId>) -> Option<NodeId> {
         let metrics = group.raft().metrics().borrow_watched().clone();
         let voters: BTreeSet<NodeId> = metrics.membership_config.membership().voter_ids().map(NodeId).collect();
-        let (peers, mut candidates) = (&self.parts.peers, wanted.among(self.node, &voters));
+        let peers = &self.parts.peers;
+        let mut candidates = wanted.among(self.node, &voters);
         candidates.retain(|node| !tried.contains(node) && peers.is_connected(*node) && !peers.is_leaving(*node));
         let mut progress: Vec<_> = metrics.replication?.into_iter().collect();
         progress.retain(|(node, _)| candidates.contains(&NodeId(*node)));

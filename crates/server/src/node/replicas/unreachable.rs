@@ -22,7 +22,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 impl Replicas {
     /// Runs until it is dropped.
     pub(super) async fn yield_if_unreachable(self: Arc<Self>) {
-        let (peers, mut before) = (&self.parts.peers, BTreeSet::new());
+        let peers = &self.parts.peers;
+        let mut before = BTreeSet::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let is_one_way = |node: &NodeId| peers.is_connected(*node) && peers.inbound_age(*node).is_none();

@@ -49,7 +49,8 @@ impl BalanceService {
             policy.values.insert(PolicySetting::GroupBytes, bytes);
         }
         let setting = |&setting: &PolicySetting| {
-            let (number, about) = (policy.get(setting), setting.about());
+            let number = policy.get(setting);
+            let about = setting.about();
             let text = policy_text::format(setting, number);
             // A restore or a standby copies the value, and must derive a size for its own disks.
             let (value, description) = match setting {
@@ -82,7 +83,8 @@ impl BalanceService {
             let (setting, value) = policy_text::parse(&request.name, &request.value)?;
             CatalogCommandKind::Placement(PlacementCommand::SetPolicy { setting, value })
         };
-        let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
+        let id = request_id(&request.request_id)?;
+        let deadline = deadline(request.timeout_ms);
         changed(self.nodes.view().front.run_catalog(id, actor(request.actor), kind, deadline).await?)
     }
 
@@ -109,7 +111,8 @@ impl BalanceService {
             subject: blocked.subject.to_string(),
             reason: blocked.reason,
         });
-        let (mode, paused) = (policy.mode().to_string(), policy.is_paused());
+        let mode = policy.mode().to_string();
+        let paused = policy.is_paused();
         Ok(v1::BalancePlan { mode, paused, actions: actions.collect(), blocked: blocked.collect() })
     }
 
@@ -160,7 +163,8 @@ impl BalanceService {
         request: v1::ChangeGroupRequest,
         deadline: Instant,
     ) -> Result<v1::BalanceChange, Error> {
-        let (id, group) = (request_id(&request.request_id)?, GroupId(request.group_id));
+        let id = request_id(&request.request_id)?;
+        let group = GroupId(request.group_id);
         let command = PlacementCommand::RetireGroup { group, on: !request.undo };
         let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
         if check(catalog, id, &command)? && !request.undo {
@@ -174,7 +178,8 @@ impl BalanceService {
         request: v1::DecommissionNodeRequest,
         deadline: Instant,
     ) -> Result<v1::BalanceChange, Error> {
-        let (id, node) = (request_id(&request.request_id)?, NodeId(request.node_id));
+        let id = request_id(&request.request_id)?;
+        let node = NodeId(request.node_id);
         let command = PlacementCommand::Decommission { node, on: !request.undo };
         // The inputs stay locked until the command has applied, so two requests cannot count on each other's node.
         let Inputs { catalog, observations, now, .. } = &*self.planner.fresh_inputs(deadline).await?;
@@ -202,7 +207,8 @@ pub(crate) async fn read_policy(front: &Front, deadline: Instant) -> Result<Poli
 
 /// Reads the balance policy and the cluster version.
 async fn read_meta(front: &Front, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
-    let (mut policy, mut version) = (Policy::default(), None);
+    let mut policy = Policy::default();
+    let mut version = None;
     for row in front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
         match row {
             CatalogRow::Policy(stored) => policy = stored,

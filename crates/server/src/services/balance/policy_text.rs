@@ -38,7 +38,8 @@ pub fn parse(name: &str, text: &str) -> Result<(PolicySetting, u64), Error> {
     };
     let value = value.filter(|value| setting.range().contains(value)).ok_or_else(|| {
         let (low, high) = setting.range().into_inner();
-        let (low, high) = (format(setting, low), format(setting, high));
+        let low = format(setting, low);
+        let high = format(setting, high);
         let allowed = match setting.unit() {
             PolicyUnit::Mode => "off, repair or full".to_owned(),
             PolicyUnit::Flag => "true or false".to_owned(),
@@ -77,7 +78,8 @@ mod tests {
     #[test]
     fn values_round_trip_and_the_manual_lists_every_default() {
         for &setting in PolicySetting::ALL {
-            let (default, (low, high)) = (Policy::default().get(setting), setting.range().into_inner());
+            let default = Policy::default().get(setting);
+            let (low, high) = setting.range().into_inner();
             for value in [default, low, high - 1, high] {
                 assert_eq!(parse(setting.name(), &format(setting, value)), Ok((setting, value)));
             }

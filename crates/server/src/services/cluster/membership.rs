@@ -62,7 +62,8 @@ impl ClusterService {
     pub(crate) async fn register(&self, request: v1::RegisterNodeRequest) -> Result<v1::RegisterNodeResponse, Error> {
         check_cluster(self.cluster, &request.cluster_id)?;
         let id = request_id(&request.request_id)?;
-        let (actor, deadline) = (actor(request.actor.clone()), deadline(request.timeout_ms));
+        let actor = actor(request.actor.clone());
+        let deadline = deadline(request.timeout_ms);
         let registration = registration(request)?;
         // Peers may have exchanged votes and entries with a data directory that never registered in the catalog.
         let store = registration.store;
@@ -103,7 +104,8 @@ impl ClusterService {
     /// Lists the groups, their desired replicas and their leaders.
     pub(crate) async fn groups(&self, request: v1::ListGroupsRequest) -> Result<v1::ListGroupsResponse, Error> {
         let coordinator = self.front.coordinator();
-        let (mut groups, deadline) = (BTreeMap::new(), deadline(request.timeout_ms));
+        let mut groups = BTreeMap::new();
+        let deadline = deadline(request.timeout_ms);
         for row in coordinator.catalog_rows(CatalogPart::Groups, u32::MAX, deadline).await? {
             if let CatalogRow::Group(group) = &row {
                 groups.insert(group.id, group_info(coordinator, group));
@@ -141,8 +143,10 @@ impl ClusterService {
         &self,
         request: v1::RemoveReplicasRequest,
     ) -> Result<v1::RemoveReplicasResponse, Error> {
-        let (group, removed) = (GroupId(request.group_id), request.node_ids.into_iter().map(NodeId).collect());
-        let (id, deadline) = (request_id(&request.request_id)?, deadline(request.timeout_ms));
+        let group = GroupId(request.group_id);
+        let removed = request.node_ids.into_iter().map(NodeId).collect();
+        let id = request_id(&request.request_id)?;
+        let deadline = deadline(request.timeout_ms);
         self.check_remainder(group, &removed, deadline).await?;
         let kind = CatalogCommandKind::RemoveReplicas { group, nodes: removed };
         match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {

@@ -98,11 +98,14 @@ impl ClusterService {
         request: v1::WatchTopologyRequest,
     ) -> Result<impl Stream<Item = Result<v1::Topology, Error>> + use<>, Error> {
         check_cluster(self.cluster, &request.cluster_id)?;
-        let (known, only_nodes) = (request.known_revision, request.only_nodes);
-        let (newest, front) = (self.nodes.view().topology.subscribe(), Arc::clone(&self.front));
+        let known = request.known_revision;
+        let only_nodes = request.only_nodes;
+        let newest = self.nodes.view().topology.subscribe();
+        let front = Arc::clone(&self.front);
         let gate = self.nodes.view().gate.clone();
         let updates = futures::stream::unfold((newest, known, None), move |(mut newest, known, last_sent)| {
-            let (gate, drained) = (gate.clone(), front.drained());
+            let gate = gate.clone();
+            let drained = front.drained();
             async move {
                 let is_update = |topology: &Arc<Topology>| {
                     let same = |last_sent: &Arc<Topology>| only_nodes && last_sent.nodes == topology.nodes;

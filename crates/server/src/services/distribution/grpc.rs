@@ -85,7 +85,8 @@ impl Distribution for DistributionService {
     }
 
     async fn watch_split_job(&self, request: Request<v1::WatchSplitJobRequest>) -> Reply<Self::WatchSplitJobStream> {
-        let (caller, front) = (call::caller_of(&request)?, Arc::clone(&self.front));
+        let caller = call::caller_of(&request)?;
+        let front = Arc::clone(&self.front);
         let statuses = self.jobs.watch(request.into_inner()).await;
         respond_stream(statuses.map(|all| all.map(move |status| Mask::of(&caller, &front)?.result(status))))
     }

@@ -133,7 +133,8 @@ impl DistributionService {
         request: v1::GetIntersectingRoutesRequest,
     ) -> Result<v1::GetIntersectingRoutesResponse, Error> {
         let interval = decode_key_range(Some(v1::KeyRange { start: request.start, end: request.end }))?;
-        let (version, deadline) = (CatalogVersion(request.version), deadline(request.timeout_ms));
+        let version = CatalogVersion(request.version);
+        let deadline = deadline(request.timeout_ms);
         if let Some(before) = version.0.checked_sub(1) {
             self.routes().newer_than(CatalogVersion(before), deadline).await;
         }

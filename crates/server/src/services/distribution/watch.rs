@@ -28,7 +28,8 @@ impl DistributionService {
         let is_clipped = !caller.refreshed_permissions().await?.sees_all_keys();
         check_cluster(self.cluster, &request.cluster_id)?;
         self.topology.released().await;
-        let (front, known) = (Arc::clone(&self.front), CatalogVersion(request.known_version));
+        let front = Arc::clone(&self.front);
+        let known = CatalogVersion(request.known_version);
         let watch = Watch { front, caller, known, queue: VecDeque::new(), is_clipped };
         Ok(futures::stream::unfold(watch, |mut watch| async { Some((watch.next().await?, watch)) }))
     }
@@ -58,7 +59,8 @@ impl Watch {
             };
             self.is_clipped |= !permissions.sees_all_keys();
             let (events, known) = next_events(&self.front, self.known, &permissions, self.is_clipped);
-            (self.queue, self.known) = (events.into(), known);
+            self.queue = events.into();
+            self.known = known;
             if self.queue.is_empty() {
                 self.wait_for(|version| *version > known).await?;
             }
@@ -68,7 +70,8 @@ impl Watch {
 
     /// Waits for the cached map to reach a version; `None` if the node stops first.
     async fn wait_for(&self, is_reached: impl FnMut(&CatalogVersion) -> bool) -> Option<()> {
-        let (mut versions, drained) = (self.front.coordinator().routes().versions(), self.front.drained());
+        let mut versions = self.front.coordinator().routes().versions();
+        let drained = self.front.drained();
         tokio::select! {
             () = drained.cancelled() => None,
             reached = versions.wait_for(is_reached) => reached.ok().map(drop),

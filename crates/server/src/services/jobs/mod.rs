@@ -103,7 +103,8 @@ impl Jobs {
             size.left(progress.iter().find(|known| known.job == job.id && known.bytes_total > 0))
         }));
         let left = left.await;
-        let (mut pending, mut of_retried) = (Vec::new(), RangeSize::default());
+        let mut pending = Vec::new();
+        let mut of_retried = RangeSize::default();
         for (job, left) in jobs.iter().zip(left) {
             match Some(job.id) == retried {
                 true => of_retried = left,
@@ -119,7 +120,8 @@ impl Jobs {
         request: v1::ChangeSplitJobRequest,
         event: JobEvent,
     ) -> Result<v1::ChangeSplitJobResponse, Error> {
-        let (deadline, is_retry) = (deadline(request.timeout_ms), event == JobEvent::Retry);
+        let deadline = deadline(request.timeout_ms);
+        let is_retry = event == JobEvent::Retry;
         let kind = CatalogCommandKind::JobEvent { job: JobId(request.job_id), epoch: None, event };
         let command = CatalogCommand::new(request_id(&request.request_id)?, actor(request.actor), kind);
         // Free space may have shrunk since the job failed.

@@ -37,7 +37,8 @@ impl Jobs {
         };
         let coordinator = self.front.coordinator();
         let mut newest = decode_token(&filter, &request.page_token)?;
-        let (mut found, mut next_page_token) = (Vec::new(), Bytes::new());
+        let mut found = Vec::new();
+        let mut next_page_token = Bytes::new();
         'pages: while let Some(from) = newest {
             let rows = coordinator.catalog_rows(CatalogPart::Jobs { newest: from }, READ_BATCH, deadline).await?;
             newest = rows.last().and_then(job_of).and_then(|job| job.id.0.checked_sub(1)).map(JobId);

@@ -26,7 +26,8 @@ impl Jobs {
     ) -> Result<StartJob, Error> {
         let half = match &request.what {
             Some(What::SplitKey(key)) => {
-                let (expected, route) = (CatalogVersion(request.expected_version), RouteId(request.route_id));
+                let expected = CatalogVersion(request.expected_version);
+                let route = RouteId(request.route_id);
                 Some(self.right_half(expected, route, key, deadline).await?)
             }
             Some(What::Range(_)) | None => None,

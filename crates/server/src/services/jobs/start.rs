@@ -88,7 +88,8 @@ impl Jobs {
         match self.fill(&mut plan, request, deadline).await {
             Ok(()) => {}
             Err(error) if is_refusal(&error) => {
-                let (reason, message) = (error.reason.to_string(), error.message);
+                let reason = error.reason.to_string();
+                let message = error.message;
                 plan.refusal = Some(v1::MoveRefusal { reason, message });
             }
             Err(error) => return Err(error),
@@ -104,8 +105,11 @@ impl Jobs {
         deadline: Instant,
     ) -> Result<(), Error> {
         let start = self.start_command(request, deadline).await?;
-        let (interval, target, options) = (start.interval.clone(), start.target, start.options);
-        (plan.start, plan.end) = (interval.start().clone(), interval.end().as_key().cloned());
+        let interval = start.interval.clone();
+        let target = start.target;
+        let options = start.options;
+        plan.start = interval.start().clone();
+        plan.end = interval.end().as_key().cloned();
         let route = self.front.coordinator().routes().current().route(start.route).cloned();
         let kind = CatalogCommandKind::StartJob(start);
         let command = CatalogCommand::new(RequestId(rand::rng().random()), actor(request.actor.clone()), kind);

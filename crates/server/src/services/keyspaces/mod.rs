@@ -36,7 +36,9 @@ pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
 
 impl KeyspacesService {
     async fn propose(&self, change: Change, deadline: Instant) -> Result<CatalogReply, Error> {
-        let (id, actor, coordinator) = (request_id(&change.request_id)?, actor(change.actor), self.0.coordinator());
+        let id = request_id(&change.request_id)?;
+        let actor = actor(change.actor);
+        let coordinator = self.0.coordinator();
         let kind = match change.command {
             KeyspaceCommand::Served(command) => {
                 self.0.check_serving()?;
@@ -103,7 +105,8 @@ impl KeyspacesService {
         awaits_all: bool,
         deadline: Instant,
     ) -> Result<Arc<RouteMap>, Error> {
-        let (cache, keyspace) = (self.0.coordinator().routes(), &record.keyspace);
+        let cache = self.0.coordinator().routes();
+        let keyspace = &record.keyspace;
         let is_ready = |map: &Map| {
             map.get(keyspace.id).is_none_or(|found| map.is_reserved() && !(awaits_all && found.is_legacy_pending()))
         };
@@ -128,7 +131,8 @@ impl KeyspacesService {
         request: v1::GetKeyspaceRequest,
         deadline: Instant,
     ) -> Result<v1::Keyspace, Error> {
-        let (coordinator, permissions) = (self.0.coordinator(), caller.refreshed_permissions().await?);
+        let coordinator = self.0.coordinator();
+        let permissions = caller.refreshed_permissions().await?;
         let mut found = status::default_keyspace();
         if request.name != found.name {
             let record = self.record(&request.name, deadline).await?;
@@ -170,7 +174,8 @@ impl KeyspacesService {
         deadline: Instant,
     ) -> Result<v1::KeyspacesStatus, Error> {
         // The backup grant alone shows no keys, and no sizes. A backup records the limit of each quota.
-        let (sees_all_routes, mask) = (caller.sees_all_routes(), Mask::of(caller, &self.0)?);
+        let sees_all_routes = caller.sees_all_routes();
+        let mask = Mask::of(caller, &self.0)?;
         let mut status = self.all(with_sizes && sees_all_routes, deadline).await?;
         for keyspace in status.keyspaces.iter_mut().filter(|_| !sees_all_routes) {
             (keyspace.cursor, keyspace.rows, keyspace.tries) = Default::default();

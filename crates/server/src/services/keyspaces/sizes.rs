@@ -14,9 +14,11 @@ use crate::services::ranges::facts;
 /// Sets the size of each keyspace whose groups all respond.
 pub async fn add(front: &Front, keyspaces: &mut [v1::Keyspace], deadline: Instant) -> Result<(), Error> {
     let map = front.coordinator().confirmed_routes(deadline).await?;
-    let (mut owners, mut parts) = (Vec::new(), Vec::new());
+    let mut owners = Vec::new();
+    let mut parts = Vec::new();
     for (index, keyspace) in keyspaces.iter_mut().enumerate() {
-        (keyspace.approximate_bytes, keyspace.row_bytes) = (Some(0), Some(0));
+        keyspace.approximate_bytes = Some(0);
+        keyspace.row_bytes = Some(0);
         for stored in intervals(map.keyspaces(), keyspace.id) {
             let part = |route: &Route| Some(Route { interval: route.interval.intersection(&stored)?, ..route.clone() });
             parts.extend(map.intersecting(&stored).filter_map(part));
@@ -41,7 +43,8 @@ fn intervals(map: &Keyspaces, id: u32) -> Vec<Interval> {
     }
     // All primaries, including those of dropped keyspaces, lie above all prefixes.
     let primaries = map.primary(1).zip(map.primary(u32::MAX)).map(|(first, last)| first.hull(&last));
-    let (mut gaps, mut start) = (Vec::new(), Bytes::new());
+    let mut gaps = Vec::new();
+    let mut start = Bytes::new();
     for taken in map.prefixed().filter_map(|keyspace| keyspace.fallback()).chain(primaries) {
         gaps.extend(Interval::new(start, End::Key(taken.start().clone())).ok());
         let Some(end) = taken.end().as_key() else { return gaps };

@@ -23,8 +23,10 @@ impl KeyspacesService {
         request: v1::ChangeStandbyRequest,
         deadline: Instant,
     ) -> Result<v1::Standby, Error> {
-        let (named, command) = (request.actor.clone(), command(request)?);
-        let (epoch, is_report) = (command.epoch, matches!(command.step, StandbyStep::Report(_)));
+        let named = request.actor.clone();
+        let command = command(request)?;
+        let epoch = command.epoch;
+        let is_report = matches!(command.step, StandbyStep::Report(_));
         let is_last = command.step == StandbyStep::Finish;
         require_version(&self.0, command.since(), deadline).await?;
         self.0.run_catalog(RequestId::default(), actor(named), CatalogCommandKind::Standby(command), deadline).await?;
@@ -46,7 +48,8 @@ impl KeyspacesService {
         request: v1::SetWritesRequest,
         deadline: Instant,
     ) -> Result<v1::KeyspacesStatus, Error> {
-        let (id, stopped) = (request_id(&request.request_id)?, request.stopped);
+        let id = request_id(&request.request_id)?;
+        let stopped = request.stopped;
         require_version(&self.0, features::STOP_WRITES, deadline).await?;
         self.0.run_catalog(id, actor(request.actor), CatalogCommandKind::StopWrites(stopped), deadline).await?;
         let fence = self.fence(|fence| stopped && fence.is_stop, deadline).await.map_err(|error| {

@@ -109,7 +109,8 @@ mod tests {
         let mut record = KeyspaceRecord::new(Keyspace::new(1, "a".to_owned(), None, KeyspaceState::Complete));
         for (holds_gc, idle_ms, stalled) in [(true, 119_999, false), (true, 120_000, true), (false, 120_000, false)] {
             let now = record.progressed_at.saturating_add_ms(idle_ms);
-            (record.holds_gc, record.tries.last_attempt_at) = (holds_gc, now);
+            record.holds_gc = holds_gc;
+            record.tries.last_attempt_at = now;
             assert_eq!(progress(&record, &Keyspaces::default(), now).stalled, stalled);
         }
     }

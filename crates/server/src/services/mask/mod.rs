@@ -110,13 +110,16 @@ impl Mask {
         let Some(prefix) = prefix_between(below, above) else { return key.clone() };
         let starts =
             self.starts.get_or_init(|| self.map.routes().map(|route| route.interval.start().clone()).collect());
-        let (route, place) = (self.map.route_of(key), starts.partition_point(|start| start <= key) as u64);
+        let route = self.map.route_of(key);
+        let place = starts.partition_point(|start| start <= key) as u64;
         StandIn { place, route: route.id.0, is_start: route.interval.start() == key }.after(&prefix).into()
     }
 
     fn landmarks(&self) -> &BTreeSet<Bytes> {
         self.landmarks.get_or_init(|| {
-            let (keys, keyspaces, all) = (&self.permissions.keys, self.map.keyspaces(), Interval::all());
+            let keys = &self.permissions.keys;
+            let keyspaces = self.map.keyspaces();
+            let all = Interval::all();
             let mut known = Vec::from_iter(keys.readable.clip(&all).chain(keys.visible.clip(&all)));
             known.extend(
                 keyspaces.marker().and_then(|marker| Marker::from_bytes(marker)).map(|marker| marker.interval()),

@@ -17,9 +17,11 @@ const VALUE_KINDS: [&str; 2] = ["string", "key"];
 impl ObjectsService {
     /// Lists the parts of the range that the caller may read. It is denied if there is none.
     pub async fn list(&self, session: &Session, request: v1::ListObjectsRequest) -> Result<v1::ListObjectsResponse> {
-        let (names, limit) = (names(&request.start, &request.end)?, limit(request.limit, 100, 1_000)? as usize);
+        let names = names(&request.start, &request.end)?;
+        let limit = limit(request.limit, 100, 1_000)? as usize;
         let opened = self.open(session, &request.keyspace, request.at).await?;
-        let (Opened { view, snapshot, .. }, rows) = (&opened, opened.rows(&names)?);
+        let Opened { view, snapshot, .. } = &opened;
+        let rows = opened.rows(&names)?;
         let permissions = session.caller().refreshed_permissions().await?;
         let mut parts: Vec<_> = permissions.keys.of(snapshot.attachment.id()).read.clip(&rows).collect();
         if parts.is_empty() {
@@ -49,7 +51,8 @@ impl ObjectsService {
         let opened = self.open(session, &request.keyspace, request.at).await?;
         opened.authorize(&Interval::point(request.name.clone()), false).await?;
         opened.check_item(&request.item)?;
-        let (item, cursor) = (optional(request.item), optional(request.cursor));
+        let item = optional(request.item);
+        let cursor = optional(request.cursor);
         let (object, page) = opened.view.read(&opened.snapshot, request.name, item, cursor, limit).await?.unzip();
         let (entries, cursor) = page.unwrap_or_default();
         Ok(v1::ReadObjectResponse { object, entries, cursor: cursor.unwrap_or_default(), at: opened.snapshot.at.raw() })
@@ -88,7 +91,8 @@ impl ObjectsService {
         let key = view.history_row(&past(floor.max(*at)), name.clone(), item.clone()).await?;
         let row = Row { session, keyspace: attachment.id(), key };
         let Versions { changes, mut next, oldest } = row.versions(floor, Some(*at), limit).await?;
-        let (mut versions, mut bytes) = (Vec::<v1::ObjectVersion>::new(), 0);
+        let mut versions = Vec::<v1::ObjectVersion>::new();
+        let mut bytes = 0;
         for Change { commit_ts, .. } in changes {
             if bytes >= PAGE_BYTES {
                 // The next page starts at the last snapshot that has its first version.

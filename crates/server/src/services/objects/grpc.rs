@@ -17,7 +17,8 @@ async fn serve<M, R: Message, F>(request: Request<M>, method: impl FnOnce(Sessio
 where
     F: Future<Output = Result<R>>,
 {
-    let (session, call) = (call::session_of(&request)?, request.extensions().get::<Arc<Call>>().cloned());
+    let session = call::session_of(&request)?;
+    let call = request.extensions().get::<Arc<Call>>().cloned();
     let result = method(session.clone(), request.into_inner()).await;
     if let (Ok(response), Some(call)) = (&result, call) {
         *call.response.lock() = Some(session.memory().charge_computed_response(response.encoded_len()));

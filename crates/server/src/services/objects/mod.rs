@@ -91,13 +91,14 @@ impl Opened {
 
     /// Checks that the caller may read these objects, and perhaps write them.
     async fn authorize(&self, names: &Interval, writes: bool) -> Result<()> {
-        let (Snapshot { session, attachment, .. }, rows) = (&self.snapshot, [self.rows(names)?]);
+        let Snapshot { session, attachment, .. } = &self.snapshot;
+        let rows = [self.rows(names)?];
         Box::pin(session.authorize_ranges(attachment.id(), &rows, if writes { &rows } else { &[] }, None))
             .await
             .map_err(|error| {
                 // The general message shows encoded rows.
-                let (grant, user) =
-                    (if writes { "read and write" } else { "read" }, session.caller().name().unwrap_or("-"));
+                let grant = if writes { "read and write" } else { "read" };
+                let user = session.caller().name().unwrap_or("-");
                 match error.is_permission_denied() {
                     true => Error::permission_denied(format!(
                         "user {user} may not {grant} all of these objects; nothing was changed; name a key or a prefix \

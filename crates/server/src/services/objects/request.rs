@@ -32,7 +32,8 @@ pub fn source(request: &RevertObjectsRequest) -> &str {
 /// The names that a revert reads, and those that it may write.
 pub fn reverted_names(request: &RevertObjectsRequest) -> Result<[Interval; 2]> {
     let old = names(&request.start, &request.end)?;
-    let (is_one, is_own) = (old == Interval::point(request.start.clone()), source(request) == request.keyspace);
+    let is_one = old == Interval::point(request.start.clone());
+    let is_own = source(request) == request.keyspace;
     let new = match request.rename.clone() {
         None => old.clone(),
         Some(name) if is_one => Interval::point(name),

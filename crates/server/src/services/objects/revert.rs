@@ -17,7 +17,9 @@ const AUDIT_EVENTS: u32 = 6_000;
 
 impl ObjectsService {
     pub async fn revert(&self, session: &Session, request: RevertObjectsRequest) -> Result<RevertObjectsResponse> {
-        let ([names, new_names], from, name) = (reverted_names(&request)?, source(&request), &request.keyspace);
+        let [names, new_names] = reverted_names(&request)?;
+        let from = source(&request);
+        let name = &request.keyspace;
         let target = self.open(session, name, request.until).await?;
         target.authorize(&new_names, true).await?;
         target.check_item(&request.item)?;
@@ -68,7 +70,8 @@ impl ObjectsService {
         }
         let deadline = self.front.deadline(0, None);
         let log = Box::pin(self.front.coordinator().catalog_rows(CatalogPart::Audit, AUDIT_EVENTS, deadline)).await?;
-        let (subject, at) = (format!("keyspace {name}"), old.at.physical());
+        let subject = format!("keyspace {name}");
+        let at = old.at.physical();
         let events = || log.iter().filter_map(|row| if let CatalogRow::Audit(one) = row { Some(one) } else { None });
         let has = |action: &str| events().any(|one| one.at >= at && one.subject == subject && one.action == action);
         Ok(if has("drop-keyspace") {

@@ -69,7 +69,9 @@ pub(super) async fn serve(
     let left = latest.saturating_duration_since(Instant::now());
     let keyspace = KeyspaceId(first.keyspace_id);
     let backend = session.backend(keyspace, requested.or(timeout).map(|timeout| timeout.min(left)))?;
-    let (due, limits, first) = (Instant::now() + backend.timeout(), session.limits()?, Some(first));
+    let due = Instant::now() + backend.timeout();
+    let limits = session.limits()?;
+    let first = Some(first);
     let kept = Kept::new(session.memory(), limits, slow_client_timeout);
     let dialog =
         &Mutex::new(Dialog { session, requests, responses, due, keyspace, limits, first, kept, failure: None });
@@ -136,7 +138,9 @@ impl Dialog<'_> {
                 None => self.kept.wait_for(receive(self.session, &mut self.requests, self.due)).await?,
             };
             let bytes = request.encoded_len();
-            let (mut rows, mut rest, mut deleted) = (Vec::new(), None, 0);
+            let mut rows = Vec::new();
+            let mut rest = None;
+            let mut deleted = 0;
             match request.step.ok_or(WireError::Missing("step"))? {
                 Step::Get(get) => rows = self.get(txn, get, bytes).await?,
                 Step::Scan(scan) => (rows, rest) = self.scan(txn, scan, bytes).await?,
@@ -216,7 +220,8 @@ impl Dialog<'_> {
             run_scan::Keys::Range(range) => decode_key_range(Some(range))?,
             run_scan::Keys::Prefix(prefix) => Interval::prefix(prefix),
         };
-        let (reverse, rows) = (scan.reverse, scan.limit as usize);
+        let reverse = scan.reverse;
+        let rows = scan.limit as usize;
         let options = ScanOptions { reverse, keys_only: false, rows, bytes: SCAN_BYTES };
         let (rows, rest) = if scan.snapshot {
             txn.snapshot().scan_part(interval, options).await?
@@ -255,7 +260,8 @@ impl Dialog<'_> {
     /// Like [`Transaction::delete_range`], but charges each page before it reads the next.
     async fn delete_range(&mut self, txn: &Transaction, interval: Interval) -> Result<u64, Error> {
         let options = ScanOptions { keys_only: true, bytes: SCAN_BYTES, ..ScanOptions::default() };
-        let (mut rest, mut deleted) = (Some(interval), 0);
+        let mut rest = Some(interval);
+        let mut deleted = 0;
         while let Some(interval) = rest {
             let bound_bytes = interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
             let rows;

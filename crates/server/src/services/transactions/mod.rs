@@ -69,13 +69,15 @@ impl Transactions for TransactionsService {
     type RunStream = ReplyStream<v1::RunResponse>;
 
     async fn run(&self, request: Request<Streaming<v1::RunRequest>>) -> Reply<Self::RunStream> {
-        let (session, timeout) = (call::session_of(&request)?, grpc_timeout(request.metadata()));
+        let session = call::session_of(&request)?;
+        let timeout = grpc_timeout(request.metadata());
         let responses = run(session, request.into_inner().boxed(), timeout, self.slow_client_timeout);
         respond(Ok(responses.map_ok(|(response, _)| response).boxed()))
     }
 
     async fn settle(&self, request: Request<v1::SettleRunRequest>) -> Reply<v1::SettleRunResponse> {
-        let (session, timeout) = (call::session_of(&request)?, timeout_of(&request, request.get_ref().timeout_ms));
+        let session = call::session_of(&request)?;
+        let timeout = timeout_of(&request, request.get_ref().timeout_ms);
         respond(settle(&session, &request.get_ref().token, timeout).await)
     }
 }

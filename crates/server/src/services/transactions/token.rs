@@ -29,7 +29,8 @@ impl RunToken {
     }
 
     pub fn encode(&self) -> Bytes {
-        let (start_ts, keyspace) = (self.start_ts.raw().to_be_bytes(), self.keyspace.0.to_be_bytes());
+        let start_ts = self.start_ts.raw().to_be_bytes();
+        let keyspace = self.keyspace.0.to_be_bytes();
         [&self.id.0[..], &start_ts, &keyspace, &self.primary].concat().into()
     }
 

@@ -28,7 +28,8 @@ pub(crate) async fn monitor(nodes: Arc<Nodes>, window: Duration, replica_limit: 
     if drover_seams::is_simulated() {
         return;
     }
-    let (began, mut last) = (Instant::now(), None::<Reading>);
+    let began = Instant::now();
+    let mut last = None::<Reading>;
     loop {
         let used = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).ok();
         let reading = used.and_then(|used| Reading::take(Path::new("/"), began.elapsed(), used));

@@ -19,7 +19,8 @@ pub fn machine() -> Machine {
     if !drover_seams::is_simulated() {
         machine.cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         if let Some((bytes, is_container)) = memory_limit(Path::new("/")) {
-            (machine.memory_bytes, machine.is_container) = (Some(bytes), is_container);
+            machine.memory_bytes = Some(bytes);
+            machine.is_container = is_container;
         }
     }
     machine

@@ -90,7 +90,8 @@ impl<'a> Load<'a> {
 
     /// A cut that separates `hot` from the larger part of the other load.
     pub fn cut_beside(&self, hot: &Bytes, max_key_bytes: usize) -> Option<Bytes> {
-        let (below, above) = (self.below(hot), self.only(|sample| sample.key > hot));
+        let below = self.below(hot);
+        let above = self.only(|sample| sample.key > hot);
         if below.units() > above.units() {
             return Some(truncated(hot, max_key_bytes)).filter(|key| below.below(key).units() > 0.0);
         }

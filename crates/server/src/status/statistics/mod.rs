@@ -83,7 +83,8 @@ impl StatisticsReporter {
 /// The load per second of the busiest range of `keyspaces` that this node leads. `None` if it leads none.
 pub(crate) fn busiest_range(view: &NodeView, keyspaces: &[KeyspaceId]) -> Option<u64> {
     let map = view.front.coordinator().routes().current();
-    let (mut histories, mut busiest) = (BTreeMap::new(), None);
+    let mut histories = BTreeMap::new();
+    let mut busiest = None;
     for stored in keyspaces.iter().filter_map(|id| map.keyspaces().primary(id.0)) {
         for route in map.intersecting(&stored) {
             let Some(group) = view.directory.running(route.group).filter(|group| group.is_leader()) else { continue };

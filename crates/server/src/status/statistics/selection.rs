@@ -17,7 +17,8 @@ const LARGE_DIVISOR: u64 = 32;
 /// The large routes, largest first. Halves the list, and skips the parts that are too small to contain one.
 pub(super) fn largest(routes: &[&Route], sizes: &Sizes<'_>) -> Vec<usize> {
     let least = (sizes.bytes(&Interval::all()) / LARGE_DIVISOR).max(1);
-    let (mut found, mut pending) = (Vec::new(), vec![(0, routes)]);
+    let mut found = Vec::new();
+    let mut pending = vec![(0, routes)];
     while let Some((offset, part)) = pending.pop() {
         let (Some(first), Some(last)) = (part.first(), part.last()) else { continue };
         match sizes.bytes(&first.interval.hull(&last.interval)) {

@@ -47,7 +47,8 @@ impl<'a> Sizes<'a> {
         }
         let half = bytes / 2;
         let alphabet: Vec<u8> = (0..=u8::MAX).collect();
-        let (mut best, mut best_error) = (None, bytes / 4 + 1);
+        let mut best = None;
+        let mut best_error = bytes / 4 + 1;
         let mut prefix = Bytes::new();
         while best_error > bytes / 20 && prefix.len() < max_key_bytes.min(MAX_BISECTED_BYTES) {
             let extended = |byte: &u8| Bytes::from([prefix.as_ref(), &[*byte]].concat());
@@ -56,7 +57,8 @@ impl<'a> Sizes<'a> {
             for key in lower.last().into_iter().chain(upper.first()).map(extended) {
                 let error = self.below(interval, &key).abs_diff(half);
                 if error < best_error {
-                    (best, best_error) = (Some(key), error);
+                    best = Some(key);
+                    best_error = error;
                 }
             }
             // If every extension is past the middle, the versions of the key `prefix` span it.

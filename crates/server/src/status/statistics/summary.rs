@@ -47,10 +47,12 @@ pub(super) fn summarize(
 
     let largest = selection::largest(routes, sizes);
     let mut touching = transactions::by_route(&history.samples, map);
-    let (mut reported, mut message_bytes) = (Vec::new(), 0);
+    let mut reported = Vec::new();
+    let mut message_bytes = 0;
     for index in selection::by_priority(routes, &history.samples, &largest) {
         let route = routes[index];
-        let (load, bytes) = (Load::of(&history, &route.interval), sizes.bytes(&route.interval));
+        let load = Load::of(&history, &route.interval);
+        let bytes = sizes.bytes(&route.interval);
         let bisect = largest.iter().take(BISECTED_ROUTES).any(|large| *large == index);
         let txns = Transactions::new(route, map, load.with(touching.remove(&route.id).unwrap_or_default()));
         let statistics = MeasuredRoute { route, keyspaces, load, txns, bytes, sizes, max_key_bytes }.statistics(bisect);
@@ -83,13 +85,16 @@ struct MeasuredRoute<'a> {
 
 impl MeasuredRoute<'_> {
     fn statistics(&self, bisect: bool) -> RouteStatistics {
-        let (interval, load) = (&self.route.interval, &self.load);
-        let (hot_key, front) = (self.hot_key(), load.sequential_front());
+        let interval = &self.route.interval;
+        let load = &self.load;
+        let hot_key = self.hot_key();
+        let front = load.sequential_front();
         let is_indivisible = hot_key.is_some() || (front.is_some() && load.is_mostly_writes());
         let load_cut = if is_indivisible { None } else { load.steady_cut(self.max_key_bytes) };
         let size_cut = if bisect { self.sizes.middle(interval, self.bytes, self.max_key_bytes) } else { None };
         let split = load_cut.and_then(|key| self.split_at(self.quiet_near(key, 0.5, 0.5 - MIN_SIDE), load));
-        let (total, write_load) = (load.rate(), load.writes().rate());
+        let total = load.rate();
+        let write_load = load.writes().rate();
         let pays = split.as_ref().is_some_and(|split| {
             let [total, writes, below] = [total, write_load, split.load_below].map(Option::unwrap_or_default);
             split_pays(total, writes, below, split.crossing_above.min(split.crossing_below))

@@ -43,7 +43,9 @@ fn map_around(routes: &[Route]) -> RouteMap {
     let start = routes.first().map_or(End::Unbounded, |first| End::Key(first.interval.start().clone()));
     let end = routes.last().and_then(|last| last.interval.end().as_key().cloned());
     let around = [Interval::new("", start).ok(), end.and_then(|end| Interval::new(end, End::Unbounded).ok())];
-    let (group, shard, state) = (GroupId(3), ShardId(2), RouteState::Active);
+    let group = GroupId(3);
+    let shard = ShardId(2);
+    let state = RouteState::Active;
     let others = (20_000..)
         .zip(around)
         .filter_map(|(id, interval)| Some(Route { id: RouteId(id), interval: interval?, group, shard, state }));
@@ -106,7 +108,9 @@ impl Leader {
 
     /// Also checks that every suggested key is a valid split key.
     fn summary(&self, routes: impl IntoIterator<Item = Interval>) -> GroupStatistics {
-        let (group, shard, state) = (GroupId(2), ShardId(1), RouteState::Active);
+        let group = GroupId(2);
+        let shard = ShardId(1);
+        let state = RouteState::Active;
         let routes = (0..).zip(routes).map(|(id, interval)| Route { id: RouteId(id), interval, group, shard, state });
         let routes: Vec<Route> = routes.collect();
         let estimate = |_, part: &Interval| {
@@ -160,7 +164,8 @@ fn a_uniform_load_is_cut_in_the_middle_once_all_windows_are_full() {
 fn three_tenants_are_cut_between_two_and_random_transfers_nowhere() {
     for mut leader in SEEDS.map(Leader::new) {
         leader.commit(|first, second| [first, first / 300 * 300 + second % 300]);
-        let (route, bounds) = (leader.route(), ["user/0003", "user/0006"].map(Bytes::from));
+        let route = leader.route();
+        let bounds = ["user/0003", "user/0006"].map(Bytes::from);
         let split = route.load_split.unwrap();
         assert!(bounds.contains(&split.key) && split.crossing_above == 0, "{split:?}");
         assert!(route.load_quantiles.iter().any(|point| bounds.contains(&point.key)));

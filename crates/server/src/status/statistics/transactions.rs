@@ -53,7 +53,8 @@ impl<'a> Transactions<'a> {
                 key.into_iter().for_each(|key| *opened.entry(key).or_default() += change);
             }
         }
-        let (mut cuts, mut open) = (Vec::new(), 0);
+        let mut cuts = Vec::new();
+        let mut open = 0;
         for ((low, change), high) in opened.iter().zip(opened.keys().skip(1)) {
             open += change;
             // The shortest key between the two is most likely a bound of the application's, such as a tenant's prefix.

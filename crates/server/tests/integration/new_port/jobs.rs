@@ -29,7 +29,8 @@ async fn a_job_that_fails_or_lacks_a_grant_leaves_nothing_in_its_batch() {
             })
         })
     };
-    let (keys, ada) = (["w/first", "w/fails", "foreign", "w/last"], session(&node.ingress, "ada").await);
+    let keys = ["w/first", "w/fails", "foreign", "w/last"];
+    let ada = session(&node.ingress, "ada").await;
     let mut outcomes = Vec::new();
     while outcomes.len() < keys.len() {
         outcomes

@@ -57,8 +57,10 @@ impl Node {
         config.node.admin_listen.set_port(0);
         let data = DataDir::open(&dir.path().join("data"), config.cluster.id, config.node.id, true).unwrap();
 
-        let ((sender, front), shutdown) = (tokio::sync::oneshot::channel(), Shutdown::new(TIMEOUT));
-        let (stop, mut environment) = (shutdown.trigger(), Environment::machine());
+        let (sender, front) = tokio::sync::oneshot::channel();
+        let shutdown = Shutdown::new(TIMEOUT);
+        let stop = shutdown.trigger();
+        let mut environment = Environment::machine();
         environment.observe = Box::new(|view| drop(sender.send(Arc::clone(&view.front))));
         let running = tokio::spawn(node::run_in(config, data, shutdown, environment));
         let node = Self { front: front.await.unwrap(), ingress: ingress(), stop, running, _dir: dir };
@@ -77,7 +79,8 @@ impl Node {
     }
 
     async fn change(&self, command: AccessCommand) {
-        let (id, kind) = (RequestId(rand::random()), CatalogCommandKind::Access(command));
+        let id = RequestId(rand::random());
+        let kind = CatalogCommandKind::Access(command);
         self.front.run_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
     }
 
@@ -115,7 +118,8 @@ async fn append(session: &Session, key: &'static str) -> Result<TxnId, Error> {
 
 /// The outcome of every way in which a session reaches a key.
 async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
-    let (id, now) = (TxnId(rand::random()), session.next_timestamp(None).await.unwrap_or(Timestamp::ZERO));
+    let id = TxnId(rand::random());
+    let now = session.next_timestamp(None).await.unwrap_or(Timestamp::ZERO);
     let reservation = Reservation::new(id, vec![Interval::point(key)], Duration::from_millis(1));
     [
         outcome(session.run(Request::Get { key: key.into(), options: Default::default() }, None).await),
@@ -132,7 +136,8 @@ async fn try_all(session: &Session, key: &'static str) -> [&'static str; 8] {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_step_stays_and_readers_share_the_newest_timestamp() {
     let node = Node::start().await;
-    let (coordinator, deadline) = (node.front.coordinator(), Instant::now() + TIMEOUT);
+    let coordinator = node.front.coordinator();
+    let deadline = Instant::now() + TIMEOUT;
     assert_eq!(outcome(coordinator.require_step(500, deadline).await), "INVALID_ARGUMENT");
     for wanted in [4_096, 16] {
         let (step, origin) = coordinator.require_step(wanted, deadline).await.unwrap();
@@ -157,7 +162,8 @@ async fn the_first_step_stays_and_readers_share_the_newest_timestamp() {
 async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_grants() {
     let node = Node::start().await;
     let connection = node.ingress.port("new", 1, 0).connect().await.unwrap();
-    let (stranger, (_, unissued)) = (Subject::User("bob".into()), token::generate("ada"));
+    let stranger = Subject::User("bob".into());
+    let (_, unissued) = token::generate("ada");
     for credentials in [
         Credentials::plaintext(None),
         Credentials::tls(None, None),
@@ -169,8 +175,10 @@ async fn a_new_port_reaches_data_only_through_a_session_and_only_within_its_gran
     }
 
     // On a full port, a denial comes before the refusal that a client would retry.
-    let (full, user) = (node.ingress.port("new", 0, 1).connect().await.unwrap(), Subject::User("ada".into()));
-    let (valid, freeze) = (Credentials::tls(None, Some(&user)), Operation::new("Freeze", &[Privilege::Operate]));
+    let full = node.ingress.port("new", 0, 1).connect().await.unwrap();
+    let user = Subject::User("ada".into());
+    let valid = Credentials::tls(None, Some(&user));
+    let freeze = Operation::new("Freeze", &[Privilege::Operate]);
     assert_eq!(outcome(full.log_in_for(valid, Some(freeze)).await), "PERMISSION_DENIED");
     assert_eq!(outcome(full.log_in(valid).await), "OVERLOADED");
 
@@ -213,7 +221,8 @@ async fn a_session_reruns_conflicting_transactions_and_watches_each_commit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_port_is_charged_counted_and_drained() {
     let node = Node::start().await;
-    let (root, large) = (session(&node.ingress, "root").await, || put("k", vec![0; 600 << 10]));
+    let root = session(&node.ingress, "root").await;
+    let large = || put("k", vec![0; 600 << 10]);
     let upload = root.memory().receive(8 << 20).unwrap();
     assert_eq!(outcome(root.run(large(), None).await), "OVERLOADED");
     drop(upload);

@@ -17,7 +17,8 @@ impl Node {
     }
 
     async fn keyspace(&self, command: KeyspaceCommand) {
-        let (id, kind) = (RequestId(rand::random()), CatalogCommandKind::Keyspace(command));
+        let id = RequestId(rand::random());
+        let kind = CatalogCommandKind::Keyspace(command);
         self.front.run_catalog(id, "test".into(), kind, Instant::now() + TIMEOUT).await.unwrap();
     }
 }
@@ -42,11 +43,14 @@ async fn access(session: &Session, keyspace: KeyspaceId, key: &'static str) -> [
 async fn a_bound_session_has_its_callers_grants_and_the_internal_rows_of_one_keyspace() {
     const DENIED: &str = "PERMISSION_DENIED";
     let node = Node::start().await;
-    let (attachment, other) = (node.attach("a").await.unwrap(), node.attach("b").await.unwrap().id());
+    let attachment = node.attach("a").await.unwrap();
+    let other = node.attach("b").await.unwrap().id();
     let grants = [Grant::ReadIn("a".into(), "r".into()), Grant::WriteIn("a".into(), "w".into())];
     node.change(AccessCommand::Role("app".into(), Edit::Add(grants.into()))).await;
-    let (ada, id) = (session(&node.ingress, "ada").await, attachment.id());
-    let (bound, background) = (attachment.bind(&ada), attachment.background());
+    let ada = session(&node.ingress, "ada").await;
+    let id = attachment.id();
+    let bound = attachment.bind(&ada);
+    let background = attachment.background();
     for (session, keyspace, key, expected) in [
         (&ada, id, "r", ["OK", "OK", DENIED]),
         (&ada.for_update(), id, "w", [DENIED, DENIED, "FAILED_PRECONDITION"]),
@@ -63,7 +67,8 @@ async fn a_bound_session_has_its_callers_grants_and_the_internal_rows_of_one_key
         assert_eq!(access(session, keyspace, key).await, expected, "{key:?} in {keyspace}");
     }
     for (read, write, expected) in [("r", "w", "OK"), ("w", "w", DENIED), ("r", "r", DENIED), ("\0", "w", DENIED)] {
-        let (reads, writes) = ([Interval::prefix(read)], [Interval::prefix(write)]);
+        let reads = [Interval::prefix(read)];
+        let writes = [Interval::prefix(write)];
         assert_eq!(outcome(bound.for_update().authorize_ranges(id, &reads, &writes, None).await), expected);
     }
     assert_eq!([try_all(&bound, "ada/k").await, try_all(&background, "k").await], [[DENIED; 8]; 2]);
@@ -84,7 +89,9 @@ async fn listeners_complete_one_creation_and_lose_the_keyspace_when_it_is_detach
     // The refused listeners have set no step. Another one sets its own, and crashes.
     node.front.coordinator().require_step(16, Instant::now() + TIMEOUT).await.unwrap();
     let all = try_join_all((0..4).map(|_| node.attach("a"))).await.unwrap();
-    let (id, served, old) = (all[0].id(), all[0].served(), all[0].background());
+    let id = all[0].id();
+    let served = all[0].served();
+    let old = all[0].background();
     assert!(all.iter().all(|one| (one.id(), one.served()) == (id, served)));
     assert_eq!(served.revisions.unwrap().step, 16);
 
@@ -123,7 +130,8 @@ async fn a_job_that_misses_its_not_after_runs_again_and_fails_alone_unless_it_re
     let node = Node::start().await;
     let store = Store::new(node.attach("a").await.unwrap());
     let session = store.attachment().background();
-    let (mut jobs, mut outcomes) = (vec![("fixed", false), ("renewing", true)], Vec::new());
+    let mut jobs = vec![("fixed", false), ("renewing", true)];
+    let mut outcomes = Vec::new();
     while !jobs.is_empty() {
         let results = store.run(&session, jobs.iter().map(|&(key, renews)| leased_put(key, renews)).collect()).await;
         jobs.drain(..results.len());
@@ -152,7 +160,8 @@ async fn pages_pass_more_deleted_rows_than_one_page_can_skip() {
         for key in ["a", "z"] {
             store.put(&session, key.into(), "v".into(), None).await.unwrap();
         }
-        let (mut rest, mut pages) = (Some(Interval::all()), Vec::new());
+        let mut rest = Some(Interval::all());
+        let mut pages = Vec::new();
         while let Some(range) = rest {
             let read = Job::from_fn(vec![], vec![], move |txn| Box::pin(txn.page(range.clone(), reverse, 10)));
             let (rows, next) = store.run_one(&session, read).await.unwrap().output;

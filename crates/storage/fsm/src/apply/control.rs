@@ -54,7 +54,8 @@ impl Prepared<'_> {
     }
 
     fn advance_safe_point(&mut self, to: Timestamp) -> Result<ControlReply, ApplyError> {
-        let (batch, bound) = (&self.batch, self.lock_bound());
+        let batch = &self.batch;
+        let bound = self.lock_bound();
         advance_safe_point(&mut self.state, to, |shard, interval| match to <= bound {
             true => Ok(to),
             false => Ok(oldest_lock(batch, shard, interval, bound)?.map_or(to, |oldest| oldest.min(to))),
@@ -68,7 +69,8 @@ impl Prepared<'_> {
     }
 
     fn join_intervals(&mut self, index: u64, interval: &Interval) -> Result<ControlReply, ApplyError> {
-        let (batch, bound) = (&self.batch, self.lock_bound());
+        let batch = &self.batch;
+        let bound = self.lock_bound();
         Ok(match join_intervals(&mut self.state, interval, |shard, part| oldest_lock(batch, shard, part, bound))? {
             Ok(Some(joined)) => {
                 self.changes.push(OwnershipChange::joined(index, joined));
@@ -137,7 +139,8 @@ fn oldest_lock(
     interval: &Interval,
     bound: Timestamp,
 ) -> Result<Option<Timestamp>, ApplyError> {
-    let (mut oldest, mut decoded) = (None, Ok(()));
+    let mut oldest = None;
+    let mut decoded = Ok(());
     batch.scan_locks(shard, interval, &mut |_, lock| {
         decoded = Lock::decode(lock).map(|lock| oldest = oldest.into_iter().chain([lock.start_ts]).min());
         if decoded.is_ok() && oldest != Some(bound) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }

@@ -16,7 +16,8 @@ use crate::state::GroupState;
 impl Prepared<'_> {
     /// Keeps as much of `wanted` as is still readable, and nothing else.
     pub(super) fn keep(&mut self, wanted: &KeptHistory) {
-        let (before, mut spans) = (self.batch.kept(), Vec::new());
+        let before = self.batch.kept();
+        let mut spans = Vec::new();
         for owned in &self.state.owned {
             if self.state.moves.is_pinned(&owned.interval) && guards::on(Guard::KeptHistoryPinned) {
                 spans.extend(before.within(&owned.interval));

@@ -41,7 +41,8 @@ pub(super) fn run(
     step: &TxnWrite,
     write: &TimedWrite,
 ) -> Result<(Outcome, StateDelta), Stop> {
-    let (observed, now) = (write.op.observed_version, write.commit_ts);
+    let observed = write.op.observed_version;
+    let now = write.commit_ts;
     let (kept_until, fingerprint, delta) = Default::default();
     let mut work = Work { batch, holders, state, now, kept_until, fingerprint, delta };
     let footprint = Footprint::check(state, step)?;
@@ -136,7 +137,8 @@ impl Work<'_, '_> {
                 gate::outcome(record.as_ref(), commit.txn.attempt, Some(self.fingerprint))?
             }
             TxnWrite::Prepare(prepare) => {
-                let (id, attempt) = (prepare.txn.id, prepare.txn.attempt);
+                let id = prepare.txn.id;
+                let attempt = prepare.txn.attempt;
                 let record = match prepare.mutations[0].key == prepare.primary {
                     true => self.record(shard, &prepare.primary, id)?,
                     false => None,
@@ -271,7 +273,8 @@ impl Work<'_, '_> {
             })?;
             result?;
         }
-        let (now, mut conflict) = (self.now, None);
+        let now = self.now;
+        let mut conflict = None;
         // A key that has been dead since the snapshot cannot conflict, so it does not matter which of those are skipped.
         self.batch.scan_live(shard, part, start_ts, &mut |key, at, version| {
             conflict = gate::changed(Some(&(at, version)), start_ts, now).map(|changed_at| (key, changed_at));
@@ -286,9 +289,11 @@ impl Work<'_, '_> {
     fn prepare(&mut self, prepare: &TxnPrepare, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnPrepare { txn, start_ts, primary, supersedes, mutations, .. } = prepare;
         gate::check_snapshot_age(footprint.all(), *start_ts)?;
-        let (expire_at, fingerprint) = (later(self.now, prepare.ttl_ms), prepare.fingerprint);
+        let expire_at = later(self.now, prepare.ttl_ms);
+        let fingerprint = prepare.fingerprint;
         let requester = Requester { txn: *txn, fingerprint, supersedes: *supersedes };
-        let (mut to_lock, mut seen) = (Vec::with_capacity(mutations.len()), BTreeSet::new());
+        let mut to_lock = Vec::with_capacity(mutations.len());
+        let mut seen = BTreeSet::new();
         let mut changes_at: Option<Timestamp> = None;
         let mut is_repeated = false;
         for (index, (mutation, owned)) in mutations.iter().zip(&footprint.keys).enumerate() {
@@ -387,7 +392,8 @@ impl Work<'_, '_> {
 
     fn resolve(&mut self, resolve: &TxnResolve, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
         let TxnResolve { txn, start_ts, verdict, keys, primary } = resolve;
-        let (mut fingerprint, mut marked) = (None, vec![(footprint.shard(), &keys[0])]);
+        let mut fingerprint = None;
+        let mut marked = vec![(footprint.shard(), &keys[0])];
         for (key, owned) in keys.iter().zip(&footprint.keys) {
             let lock = self.lock(owned.shard, key)?;
             // A resolution can arrive late or twice, when another attempt or transaction holds the key.
@@ -414,7 +420,8 @@ impl Work<'_, '_> {
     /// Rolls back the transaction whose primary is the named key. It does so even if the key leads to another primary,
     /// because a client may use the id with both.
     fn roll_back(&mut self, rollback: &TxnRollback, footprint: &Footprint<'_>) -> Result<Outcome, Stop> {
-        let (TxnRollback { txn, start_ts, primary, cause, role }, shard) = (rollback, footprint.shard());
+        let TxnRollback { txn, start_ts, primary, cause, role } = rollback;
+        let shard = footprint.shard();
         let rows = self.rows(shard, primary, txn.id)?;
         let outcome = rows.rollback_outcome(*role);
         self.kept_until = rows.kept_after_rollback(*role, *start_ts);

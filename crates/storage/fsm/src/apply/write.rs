@@ -302,7 +302,8 @@ impl<'a> Recorder<'a> {
     }
 
     fn check(&self, batch: &Batch<'_>, state: &GroupState, commit_ts: Timestamp) -> Result<(), Stop> {
-        let (route_key, name) = (self.kind.record_key(), &self.idempotency.key);
+        let route_key = self.kind.record_key();
+        let name = &self.idempotency.key;
         let recorded = batch.record(self.shard, route_key, RecordKind::Idempotency, name)?;
         let recorded = recorded.map(OutcomeRecord::decode).transpose()?;
         let attempt = match self.kind {

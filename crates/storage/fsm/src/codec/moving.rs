@@ -114,7 +114,8 @@ pub(super) fn encode_chunk(chunk: &Chunk) -> pb::ImportChunk {
     };
     let rows = match &chunk.rows {
         ChunkRows::Copied { kind, from, to, done, rows } => {
-            let (kind, rows) = (encode_kind(*kind).into(), rows.iter().map(copied).collect());
+            let kind = encode_kind(*kind).into();
+            let rows = rows.iter().map(copied).collect();
             Rows::Copied(pb::CopiedRows { kind, from: from.clone(), to: to.clone(), done: *done, rows })
         }
         ChunkRows::Tracked { from, to, rows } => {

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_an_entry_that_names_a_table() {
-        let (file, checksum) = (TableId::new(1 << 64 | 2, 3).unwrap(), RowChecksum { hash: 0, rows: 4 });
+        let file = TableId::new(1 << 64 | 2, 3).unwrap();
+        let checksum = RowChecksum { hash: 0, rows: 4 };
         let rows = TableSummary { shard: ShardId(9), checksum, row_bytes: 5, highest: Timestamp::from_raw(6) };
         let table =
             TableChunk { armed_at: 7, from: "f".into(), to: Stream { cursor: "t".into(), done: true }, file, rows };

@@ -53,7 +53,8 @@ impl List {
 
     /// Removes up to `limit` due names, and returns them in the order of the store.
     pub fn take_due(&mut self, horizon: Timestamp, limit: usize) -> Vec<RecordPosition> {
-        let (mut page, mut freed) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut freed = 0;
         while self.has_due(horizon) && page.len() < limit && freed < MAX_LISTED_KEY_BYTES {
             let mut first = self.seconds.first_entry().expect("a second is due");
             let (headers, bytes) = first.get_mut();

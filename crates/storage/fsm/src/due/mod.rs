@@ -121,7 +121,8 @@ impl DueRecords {
     /// # Errors
     /// If the store fails or a record cannot be read.
     pub fn next_removal(&mut self, fsm: &FsmHandle, horizon: Timestamp) -> Result<Option<Command>, ReadError> {
-        let (mut page, state) = (self.next_page(fsm, horizon)?, fsm.state());
+        let mut page = self.next_page(fsm, horizon)?;
+        let state = fsm.state();
         // A scan follows the end of a move, and finds these again.
         page.retain(|at| {
             let key = Interval::point(at.route_key.clone());
@@ -147,7 +148,9 @@ impl DueRecords {
     /// If the store fails or a record cannot be read.
     pub fn next_unfinished(&mut self, fsm: &FsmHandle, horizon: Timestamp) -> Result<Vec<UnfinishedTxn>, ReadError> {
         let page = self.next_page(fsm, horizon)?;
-        let (view, mut found, mut bytes) = (fsm.shared.cell.view(), Vec::new(), 0);
+        let view = fsm.shared.cell.view();
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for at in page {
             // A record may list all the keys of its transaction, so the rest wait for the next page.
             if bytes >= MAX_LISTED_KEY_BYTES {
@@ -179,7 +182,8 @@ impl DueRecords {
             // Apply lists a record after it has written it, so the scan sees everything that this forgets.
             *list = self.class.new_list();
         }
-        let (from, mut page) = (self.resume.clone(), Vec::new());
+        let from = self.resume.clone();
+        let mut page = Vec::new();
         self.resume = fsm.each_record(from.as_ref(), PAGE_RECORDS as u64, &mut |row| {
             self.reads += 1;
             match classify(&row)? {

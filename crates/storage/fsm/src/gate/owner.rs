@@ -103,7 +103,8 @@ mod tests {
         let arriving = || Moves { imports: vec![import(1)], ..Moves::default() };
         let gone = Released { interval: interval("c", "f"), group: GroupId(4), version: CatalogVersion(9) };
         let hint = Some(RouteHint { group: GroupId(4), version: CatalogVersion(9) });
-        let (all, around) = (|| vec![owned("a", "", 1)], || vec![owned("a", "c", 1), owned("f", "", 1)]);
+        let all = || vec![owned("a", "", 1)];
+        let around = || vec![owned("a", "c", 1), owned("f", "", 1)];
         // Every case moves c..f.
         let pending = || Some(Refusal::CutoverPending);
         let table = [

@@ -252,7 +252,10 @@ mod tests {
         let held = |id, number| lock(id, attempt(number));
         let key: bytes::Bytes = "k".into();
         let locked = |lock: &Lock| Err(Refusal::Locked { lock: Box::new(lock.info(key.clone())) });
-        let (other, lower, own, higher) = (held(8, 1), held(7, 1), held(7, 2), held(7, 3));
+        let other = held(8, 1);
+        let lower = held(7, 1);
+        let own = held(7, 2);
+        let higher = held(7, 3);
         let aborted = Err(Refusal::TxnAborted { through: attempt(3).before() });
         let table = [
             ("free", None, false, Ok(LockStatus::Free)),

@@ -103,7 +103,8 @@ struct Work<'a, R> {
 impl<R: MovedRows> Work<'_, R> {
     fn apply(&mut self, index: u64, command: &MoveCommand) -> Changed<R::Error> {
         let MoveCommand { job, epoch, step } = command;
-        let (job, epoch) = (*job, *epoch);
+        let job = *job;
+        let epoch = *epoch;
         // Check this before any step. A retired job has no epoch left to compare, so a delayed step would otherwise
         // start it again, and no driver would clean up.
         if self.state.moves.is_retired(job) && guards::on(Guard::RetiredJobs) {

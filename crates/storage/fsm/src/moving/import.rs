@@ -202,10 +202,12 @@ impl ImportJob {
         let equal = self.sum == expected || !guards::on(Guard::CopyIsEqual);
         if !equal {
             // The job restarts the copy by itself, so this is the only report of the mismatch.
-            let (job, shard) = (self.job, self.shard);
+            let job = self.job;
+            let shard = self.shard;
             tracing::warn!(%job, %shard, copy = ?self.sum, source = ?expected, "a copy differs from its source");
         }
-        (self.phase, self.closed_in) = (if equal { ImportPhase::Closed } else { ImportPhase::Differs }, self.epoch);
+        self.phase = if equal { ImportPhase::Closed } else { ImportPhase::Differs };
+        self.closed_in = self.epoch;
         equal
     }
 

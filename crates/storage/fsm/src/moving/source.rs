@@ -100,7 +100,9 @@ impl SourceJob {
 
     /// Copies the tracker counters back from the store.
     pub(crate) fn tracked(&mut self, tracking: &Tracking) {
-        (self.tracked_rows, self.tracked_bytes, self.change) = (tracking.rows, tracking.bytes, tracking.change);
+        self.tracked_rows = tracking.rows;
+        self.tracked_bytes = tracking.bytes;
+        self.change = tracking.change;
     }
 
     /// Whether the range has stayed sealed since log index `at`. The index distinguishes the seals of different epochs.
@@ -122,9 +124,12 @@ impl SourceJob {
         if self.fence != Fence::Open {
             return self.check_fence_epoch("fenced");
         }
-        (self.fence, self.fenced_in, self.fenced_at) = (Fence::Written, self.epoch, index);
+        self.fence = Fence::Written;
+        self.fenced_in = self.epoch;
+        self.fenced_at = index;
         if !locked {
-            (self.fence, self.sealed_at) = (Fence::Sealed, index);
+            self.fence = Fence::Sealed;
+            self.sealed_at = index;
         }
         Ok(true)
     }
@@ -139,7 +144,8 @@ impl SourceJob {
             }
             Fence::Written => {
                 self.check_fence_epoch("sealed")?;
-                (self.fence, self.sealed_at) = (Fence::Sealed, index);
+                self.fence = Fence::Sealed;
+                self.sealed_at = index;
                 Ok(true)
             }
         }
@@ -163,7 +169,9 @@ impl SourceJob {
         if self.fence == Fence::Open || (self.fenced_in >= self.epoch && guards::on(Guard::MoveEpochs)) {
             return false;
         }
-        (self.fence, self.fenced_at, self.sealed_at) = (Fence::Open, 0, 0);
+        self.fence = Fence::Open;
+        self.fenced_at = 0;
+        self.sealed_at = 0;
         true
     }
 

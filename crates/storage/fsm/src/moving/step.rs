@@ -40,7 +40,9 @@ pub enum MoveStep {
 impl MoveStep {
     /// Returns the step that prepares a job's copy on its target.
     pub fn prepare(job: &SplitJob, routes: &RouteMap) -> Self {
-        let (interval, shard, source) = (job.interval.clone(), job.shard, job.source);
+        let interval = job.interval.clone();
+        let shard = job.shard;
+        let source = job.source;
         match job.neighbours(routes).next() {
             Some(_) => MoveStep::PrepareMerge { interval, shard, source },
             None => MoveStep::PrepareImport { interval, shard, source },
@@ -113,7 +115,8 @@ pub struct TableChunk {
 impl TableChunk {
     /// The chunk that covers the same span without rows.
     pub(crate) fn span(&self) -> Chunk {
-        let (from, Stream { cursor: to, done }) = (self.from.clone(), self.to.clone());
+        let from = self.from.clone();
+        let Stream { cursor: to, done } = self.to.clone();
         let rows = ChunkRows::Copied { kind: RowKind::Version, from, to, done, rows: Vec::new() };
         Chunk { armed_at: self.armed_at, rows, close: None }
     }

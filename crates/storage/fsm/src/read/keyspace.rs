@@ -94,15 +94,19 @@ impl FsmHandle {
         observed: Option<CatalogVersion>,
     ) -> Result<(u64, Option<ChangesCursor>), ReadError> {
         let view = self.view();
-        let (mut bound, mut next, mut decoded) = (view.state.record_horizon, None, Ok(()));
-        let (mut scanned, mut last_key) = (0, Bytes::new());
+        let mut bound = view.state.record_horizon;
+        let mut next = None;
+        let mut decoded = Ok(());
+        let mut scanned = 0;
+        let mut last_key = Bytes::new();
         for (owned, part) in Admitted::check(&view, interval, observed, None)?.parts() {
             view.snapshot.scan_records(owned.shard, &part, None, &mut |row| {
                 if scanned >= SCAN_BUDGET_ROWS && row.route_key != last_key {
                     next = Some(ChangesCursor::new(row.route_key, Timestamp::MAX));
                     return ControlFlow::Break(());
                 }
-                (scanned, last_key) = (scanned + 1, row.route_key);
+                scanned += 1;
+                last_key = row.route_key;
                 if row.kind == RecordKind::Idempotency {
                     decoded = OutcomeRecord::decode(row.value).map(|record| bound = bound.max(record.not_after));
                 }

@@ -66,7 +66,10 @@ impl FsmHandle {
     ) -> Result<Bounded, ReadError> {
         let view = self.view();
         let admitted = Admitted::check(&view, interval, observed, None)?;
-        let (mut keys, mut scanned, mut bytes, mut resume) = (0, 0, 0, None);
+        let mut keys = 0;
+        let mut scanned = 0;
+        let mut bytes = 0;
+        let mut resume = None;
         for (owned, part) in admitted.parts() {
             view.snapshot.scan_live(owned.shard, &part, (at, Timestamp::MAX), false, &mut |key, version| {
                 let Some((commit_ts, version)) = version else { return ControlFlow::Continue(()) };
@@ -177,7 +180,10 @@ impl FsmHandle {
         let view = self.view();
         let start = from.map(|from| from.route_key.clone()).unwrap_or_default();
         let rest = Interval::new(start, End::Unbounded).expect("an unbounded end is above every key");
-        let (mut resume, mut result, mut scanned, mut key_bytes) = (None, Ok(()), 0, 0);
+        let mut resume = None;
+        let mut result = Ok(());
+        let mut scanned = 0;
+        let mut key_bytes = 0;
         for owned in &view.state.owned {
             let Some(part) = owned.interval.intersection(&rest) else { continue };
             let from = from.filter(|from| part.contains(&from.route_key));

@@ -245,9 +245,12 @@ mod tests {
     impl RacingRead {
         fn new() -> Self {
             let (dir, machine, handle) = open();
-            let (view, interval) = (handle.view(), interval("a", ""));
+            let view = handle.view();
+            let interval = interval("a", "");
             let mut this = Self { machine, handle, view, _dir: dir };
-            let (route, shard, acquired_version) = (RouteId(1), ShardId(1), CatalogVersion(1));
+            let route = RouteId(1);
+            let shard = ShardId(1);
+            let acquired_version = CatalogVersion(1);
             this.apply(1, Command::GrantRange(vec![Grant { interval, route, shard, acquired_version }]));
             for (index, commit_ts) in [(2, 10), (3, 20)] {
                 let kind = WriteKind::Put { key: "k".into(), value: "v".into(), ttl_ms: None };

@@ -65,7 +65,8 @@ impl MoveView {
     pub fn facts(&self, job: JobId) -> Result<MoveFacts, ReadError> {
         let moves = &self.state.moves;
         let source = moves.source(job).map(|source| self.source_facts(source)).transpose()?;
-        let (retired, import) = (moves.is_retired(job), moves.import(job).cloned());
+        let retired = moves.is_retired(job);
+        let import = moves.import(job).cloned();
         Ok(MoveFacts { retired, source, import, store_is_busy: self.home.store().is_busy() })
     }
 
@@ -191,7 +192,8 @@ impl MoveView {
         let Some(source) = self.state.moves.source(job).filter(|_| self.state.locks > 0) else {
             return Ok(RangeLocks::default());
         };
-        let (mut locks, mut result) = (RangeLocks::default(), Ok(()));
+        let mut locks = RangeLocks::default();
+        let mut result = Ok(());
         self.snapshot.scan_locks(source.shard, &source.interval, &mut |key, lock| {
             result = Lock::decode(lock).map(|lock| {
                 if locks.first.len() < limit {

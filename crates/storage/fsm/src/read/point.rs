@@ -61,7 +61,8 @@ impl FsmHandle {
                 version => ReadOutcome::Version(version),
             }),
             At::Ts(at) => {
-                let (interval, logical) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
+                let interval = Interval::point(key.clone());
+                let logical = LogicalKey::plain(key.clone());
                 let admitted = Admitted::check(view, &interval, observed, Some(at))?;
                 // A lock may belong to a transaction that has already committed at or below `at` in its primary's
                 // group. The stored versions would not show that write yet.
@@ -100,7 +101,8 @@ impl FsmHandle {
         visibility: Visibility,
     ) -> Result<Vec<Option<Versioned>>, ReadError> {
         let intervals: Vec<Interval> = keys.iter().map(|key| Interval::point(key.clone())).collect();
-        let (mut versions, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let mut versions = Vec::with_capacity(keys.len());
+        let mut bytes = 0;
         for (key, interval) in keys.iter().zip(&intervals) {
             let admitted = Admitted::check(view, interval, observed, Some(at))?;
             let logical = LogicalKey::plain(key.clone());
@@ -141,7 +143,8 @@ impl FsmHandle {
 }
 
 fn newest(view: &View, key: &Bytes, observed: Option<CatalogVersion>) -> Result<Option<Versioned>, ReadError> {
-    let (interval, logical) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
+    let interval = Interval::point(key.clone());
+    let logical = LogicalKey::plain(key.clone());
     let admitted = Admitted::check(view, &interval, observed, None)?;
     admitted.key_unlocked(&logical, None)?;
     Ok(match view.snapshot.newest(admitted.owned[0].shard, &logical)? {

@@ -38,7 +38,9 @@ impl FsmHandle {
         }
         let mut page = PageBuilder::new(request);
         page.visibility = visibility.unwrap_or(live);
-        let (snapshot, at, reverse) = (&view.snapshot, request.read_ts, request.reverse);
+        let snapshot = &view.snapshot;
+        let at = request.read_ts;
+        let reverse = request.reverse;
         for (owned, part) in parts {
             if request.keys_only || request.count_only || request.prefixes_only {
                 let mut visit = |key: HeadKey<'_>, version, read_bytes| page.visit_head(key, version, read_bytes);

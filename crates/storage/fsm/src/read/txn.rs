@@ -75,7 +75,9 @@ impl FsmHandle {
     ) -> Result<(Vec<LockInfo>, Option<Bytes>), ReadError> {
         let view = self.view();
         let admitted = Admitted::check(&view, interval, observed, None)?;
-        let (mut locks, mut resume, mut key_bytes) = (Vec::new(), None, 0);
+        let mut locks = Vec::new();
+        let mut resume = None;
+        let mut key_bytes = 0;
         for (owned, part) in admitted.parts() {
             let mut result = Ok(());
             view.snapshot.scan_locks(owned.shard, &part, &mut |key, lock| {
@@ -105,7 +107,8 @@ impl FsmHandle {
         key: &Bytes,
         observed: Option<CatalogVersion>,
     ) -> Result<(), ReadError> {
-        let (interval, row) = (Interval::point(key.clone()), LogicalKey::plain(key.clone()));
+        let interval = Interval::point(key.clone());
+        let row = LogicalKey::plain(key.clone());
         let owned = Admitted::check(view, &interval, observed, None)?.owned;
         gate::check_snapshot_age(owned, request.start_ts)?;
         if view.state.locks > 0

@@ -90,7 +90,8 @@ pub(super) fn first_change(
     (written_by, expired_by): (Timestamp, Timestamp),
     budget: &mut ValidationBudget,
 ) -> Result<Option<(Bytes, Timestamp)>, ReadError> {
-    let (mut conflict, mut counted) = (None, Ok(()));
+    let mut conflict = None;
+    let mut counted = Ok(());
     budget.ranges += 1;
     for (owned, part) in admitted.parts() {
         let mut visit = |key: Bytes, version: Option<(Timestamp, Stored)>| {

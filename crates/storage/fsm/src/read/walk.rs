@@ -70,7 +70,9 @@ impl Walk {
 
     /// Takes the positions of recent writes, so that further steps can skip what has not changed otherwise.
     pub(super) fn list_recent(&mut self, view: &View) -> Result<(), ReadError> {
-        let (interval, after, mut is_listed) = (self.interval.clone(), self.from.resolved(), true);
+        let interval = self.interval.clone();
+        let after = self.from.resolved();
+        let mut is_listed = true;
         for (owned, part) in Admitted::check(view, &interval, Some(self.observed), None)?.parts() {
             let mut offer = |key, ts| self.offer(Position { ts, key });
             is_listed &= view.snapshot.list_recent(owned.shard, &part, after, &mut offer)?;
@@ -86,17 +88,21 @@ impl Walk {
         mut rows: u64,
         mut bytes: u64,
     ) -> Result<Option<Segment>, ReadError> {
-        let (interval, resume, after) = (self.interval.clone(), self.resume.take(), self.from.resolved());
+        let interval = self.interval.clone();
+        let resume = self.resume.take();
+        let after = self.from.resolved();
         let oldest = if guards::on(Guard::ChangesKeptFromStart) { after } else { self.end.ts };
         let scan = if self.is_listed { StoreSnapshot::scan_unlisted } else { StoreSnapshot::scan_versions };
         for (owned, part) in Admitted::check(view, &interval, Some(self.observed), Some(oldest))?.parts() {
-            let (between, resume) = ((after, self.end.ts), resume.as_ref().map(|(key, ts)| (key, *ts)));
+            let between = (after, self.end.ts);
+            let resume = resume.as_ref().map(|(key, ts)| (key, *ts));
             scan(&view.snapshot, owned.shard, &part, between, resume, &mut |key, ts, size, _| {
                 if rows == 0 || bytes == 0 {
                     self.resume = Some((key, ts.next().unwrap_or(Timestamp::MAX)));
                     return ControlFlow::Break(());
                 }
-                (rows, bytes) = (rows - 1, bytes.saturating_sub(size as u64));
+                rows -= 1;
+                bytes = bytes.saturating_sub(size as u64);
                 self.offer(Position { ts, key });
                 ControlFlow::Continue(())
             })?;

@@ -113,7 +113,8 @@ impl WatchRead<'_> {
 }
 
 fn fetch(admitted: &Admitted<'_>, read: &SpanRead, segment: Segment, newest: Timestamp) -> Result<SpanPage, ReadError> {
-    let (mut events, mut bytes) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut bytes = 0;
     for position in segment.positions {
         if read.max_bytes == 0 {
             return Ok(SpanPage { events, next: position, next_bytes: 0, newest });

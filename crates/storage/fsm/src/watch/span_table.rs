@@ -19,7 +19,8 @@ pub(super) struct SpanTable {
 }
 
 fn common_prefix(interval: &Interval) -> Bytes {
-    let (start, end) = (interval.start(), interval.end().as_key().map_or(&[][..], |end| end));
+    let start = interval.start();
+    let end = interval.end().as_key().map_or(&[][..], |end| end);
     start.slice(..start.iter().zip(end).take_while(|(a, b)| a == b).count())
 }
 

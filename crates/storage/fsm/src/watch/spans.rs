@@ -42,7 +42,9 @@ pub struct Segment {
 impl Segment {
     /// The positions that `read` may have room for. `known` lists all from its lower bound up to `end`.
     fn cut<'a>(read: &SpanRead, known: impl Iterator<Item = &'a Position>, end: Position) -> Self {
-        let (mut positions, mut bytes, from) = (Vec::new(), 0, read.from.clone());
+        let mut positions = Vec::new();
+        let mut bytes = 0;
+        let from = read.from.clone();
         for position in known.take_while(|position| **position < end) {
             if bytes > read.max_bytes || positions.len() == MAX_LISTED {
                 return Self { from, end: position.clone(), positions };
@@ -102,7 +104,8 @@ impl Span {
     }
 
     fn list(&self, read: &SpanRead, walked: Option<&Segment>) -> Listing {
-        let (from, end) = (&read.from, Position::after(read.through));
+        let from = &read.from;
+        let end = Position::after(read.through);
         if *from >= end || from.ts > self.complete_after || !guards::on(Guard::WatchIndexComplete) {
             return Listing::Known(Segment::cut(read, self.recent.range(from..), end));
         }
@@ -171,7 +174,8 @@ impl Spans {
         let own_bytes = SPAN_BYTES + interval.start().len() + interval.end().as_key().map_or(0, Bytes::len);
         self.span_bytes += own_bytes;
         self.last_id += 1;
-        let (id, interval) = (SpanId(self.last_id), interval.detached());
+        let id = SpanId(self.last_id);
+        let interval = interval.detached();
         self.table.insert(interval.clone(), id);
         let (acquired, complete_after, recent, is_walking, subscribers) = Default::default();
         let span = Span { interval, acquired, complete_after, recent, is_walking, subscribers, own_bytes };
@@ -267,7 +271,9 @@ impl Spans {
             let span = self.spans.get(&id).filter(|span| span.own_bytes <= SPAN_BYTES + MAX_AHEAD_BOUNDS_BYTES)?;
             let subscriber = span.subscribers.iter().find(|one| (one.node, one.topic) == (node, topic))?;
             let Subscriber { observed, previous, .. } = *subscriber;
-            let (interval, from, through) = (span.interval.clone(), Position::after(after), span.newest());
+            let interval = span.interval.clone();
+            let from = Position::after(after);
+            let through = span.newest();
             let read = SpanRead { interval, observed, topic, from, through, previous, max_bytes };
             // A read that may not be needed is not worth a walk.
             (span.complete_after..through).contains(&after).then_some(read)

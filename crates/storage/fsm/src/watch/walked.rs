@@ -73,7 +73,8 @@ impl Walked {
         while self.bytes > limit_bytes
             && let Some(&(rank @ 2.., id)) = self.by_rank.last()
         {
-            let (excess, mut kept) = (self.bytes - limit_bytes, self.take(id));
+            let excess = self.bytes - limit_bytes;
+            let mut kept = self.take(id);
             if !kept.is_finished {
                 let surplus = (excess * rank).div_ceil(kept.segment.bytes());
                 kept.segment.truncate(rank - surplus.min(rank / 2));

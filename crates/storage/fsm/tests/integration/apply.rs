@@ -366,7 +366,8 @@ fn user_keys_of_any_bytes_reach_no_control_state() {
     let mut all = grant("", "", 1);
     all.interval = Interval::all();
     replica.control(Command::GrantRange(vec![all]));
-    let (state, applied) = (replica.state.clone(), replica.applied.clone());
+    let state = replica.state.clone();
+    let applied = replica.applied.clone();
     let kinds = (0..=255u8).flat_map(|byte| [vec![byte], vec![0, 0, 0, 0, 0, 0, 0, 1, byte], vec![byte; 3]]);
     let writes = kinds.zip(10..).map(|(name, commit_ts)| at(commit_ts, WriteKind::Delete { key: name.into() }));
     replica.writes(writes.collect());

@@ -45,7 +45,8 @@ fn create() -> CatalogCommandKind {
 }
 
 fn split(version: u64, route: u64, at: u8) -> CatalogCommandKind {
-    let (expected_version, route) = (CatalogVersion(version), RouteId(route));
+    let expected_version = CatalogVersion(version);
+    let route = RouteId(route);
     CatalogCommandKind::SplitRange { expected_version, route, key: vec![at].into() }
 }
 
@@ -59,7 +60,8 @@ fn catalog_reply(reply: ApplyReply) -> Result<CatalogReply, CatalogRefusal> {
 #[test]
 fn the_catalog_recovers_from_its_flushed_rows() {
     let dir = tempfile::tempdir().unwrap();
-    let (env, path) = (env(), dir.path().join("store"));
+    let env = env();
+    let path = dir.path().join("store");
     let mut replica = Replica::open_group(&env, &path, GroupId::DEFAULT);
     catalog_reply(replica.command(command(1, create()))).unwrap();
     for n in 0..6 {
@@ -77,7 +79,8 @@ fn the_catalog_recovers_from_its_flushed_rows() {
 
 #[test]
 fn an_audit_command_keeps_its_bytes_needs_version_0_6_and_applies_once() {
-    let (request_id, now) = (RequestId(*b"0123456789abcdef"), PhysicalMs::new(1).unwrap());
+    let request_id = RequestId(*b"0123456789abcdef");
+    let now = PhysicalMs::new(1).unwrap();
     let command = |kind| CatalogCommand { request_id, actor: "u".into(), now, follower: None, kind };
     let audit =
         command(CatalogCommandKind::Audit(Audit { action: "a".into(), subject: "s".into(), details: "d".into() }));
@@ -87,7 +90,8 @@ fn an_audit_command_keeps_its_bytes_needs_version_0_6_and_applies_once() {
     assert_eq!(decode_catalog_command(golden).unwrap(), audit);
     for (minor, events) in [(5, 0), (6, 1)] {
         let CatalogCommandKind::Bootstrap(bootstrap) = create() else { unreachable!() };
-        let (mut catalog, version) = (drover_catalog::Catalog::default(), drover_catalog::Version::new(0, minor));
+        let mut catalog = drover_catalog::Catalog::default();
+        let version = drover_catalog::Version::new(0, minor);
         catalog.apply(&command(CatalogCommandKind::Found { bootstrap, version })).unwrap();
         assert_eq!([(); 2].map(|()| catalog.apply(&audit).is_ok()), [events == 1; 2]);
         assert_eq!(catalog.audit().filter(|event| event.action == "a").count(), events);
@@ -102,7 +106,8 @@ fn the_events_of_clients_displace_only_each_other_and_leave_the_revision() {
     bootstrap.settings.audit_log = 4;
     let mut catalog = Catalog::default();
     let mut run = |n: u8, kind: CatalogCommandKind| {
-        let (request_id, now) = (RequestId([n; 16]), PhysicalMs::new(1).unwrap());
+        let request_id = RequestId([n; 16]);
+        let now = PhysicalMs::new(1).unwrap();
         catalog.apply(&CatalogCommand { request_id, actor: "u".into(), now, follower: None, kind }).unwrap();
         assert_eq!(Catalog::from_rows(catalog.rows()).unwrap(), catalog);
         (catalog.revision(), Vec::from_iter(catalog.audit().map(|event| event.seq)))
@@ -136,7 +141,8 @@ fn a_refusal_writes_nothing_and_a_group_without_catalog_refuses_everything() {
     let env = env();
     let mut replica = Replica::open_group(&env, &dir.path().join("default"), GroupId::DEFAULT);
     catalog_reply(replica.command(command(1, create()))).unwrap();
-    let (rows, catalog) = (replica.store.catalog_rows().unwrap(), replica.catalog.clone());
+    let rows = replica.store.catalog_rows().unwrap();
+    let catalog = replica.catalog.clone();
     let stale = catalog_reply(replica.command(command(2, split(9, 1, 10))));
     std::assert_matches!(stale, Err(CatalogRefusal::StaleVersion { .. }));
     assert_eq!((replica.store.catalog_rows().unwrap(), replica.catalog.clone()), (rows, catalog));

@@ -29,7 +29,8 @@ impl Machine {
         let mut all = Vec::new();
         loop {
             let page = self.handle.changes(&query, V1)?;
-            let (rows, bytes) = (page.changes.len(), page.changes.iter().map(Change::page_bytes).sum::<usize>());
+            let rows = page.changes.len();
+            let bytes = page.changes.iter().map(Change::page_bytes).sum::<usize>();
             assert!(rows <= 1 || (rows as u64 <= query.limits.rows && bytes as u64 <= query.limits.bytes));
             all.extend(page.changes);
             let Some(cursor) = page.cursor else { return Ok(all) };
@@ -69,7 +70,9 @@ impl Model {
                 }
             }
             path @ 2..5 => {
-                let (this, start, expire_at) = (txn(now as u8, 1), now - 1, now - 2 + rng.random_range(0..12));
+                let this = txn(now as u8, 1);
+                let start = now - 1;
+                let expire_at = now - 2 + rng.random_range(0..12);
                 let mutations = until(name, expire_at);
                 let steps = match path {
                     2 => vec![commit(this, start, mutations, ReadSet::default())],
@@ -94,9 +97,11 @@ impl Model {
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_match_a_model_for_any_window_page_size_and_cursor() {
     for seed in 0..4 {
-        let (dir, mut rng) = (tempfile::tempdir().unwrap(), TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]));
+        let dir = tempfile::tempdir().unwrap();
+        let mut rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
         let mut machine = Machine::bootstrapped(&env(), dir.path()).await;
-        let (mut model, mut safe_point) = (Model::default(), 0);
+        let mut model = Model::default();
+        let mut safe_point = 0;
         for now in 10..200 {
             model.write(&mut machine, now, &mut rng).await;
             if now % 80 == 0 {

@@ -52,11 +52,14 @@ async fn the_spans_of_a_pass_cover_each_row_once() {
     assert_eq!(first.hash.wrapping_add(last.hash), whole.hash);
 
     // The smallest budget puts a cursor after every row, in every column family.
-    let (snapshot, mut cursor, mut sum) = (machine.handle.store().snapshot(), Vec::new(), 0u128);
+    let snapshot = machine.handle.store().snapshot();
+    let mut cursor = Vec::new();
+    let mut sum = 0u128;
     for _ in 0..=whole.rows {
         let meta = [drover_mvcc::MetaKey::GroupState];
         let (row, next) = snapshot.digest_span(&[], &meta, (&cursor, 1), &mut || ()).unwrap();
-        (sum, cursor) = (sum.wrapping_add(row.hash), next);
+        sum = sum.wrapping_add(row.hash);
+        cursor = next;
     }
     assert_eq!((sum, cursor.len()), (whole.hash, 0));
     for malformed in [&b"\0"[..], b"\0x", b"\x04\xff", b"\xff"] {
@@ -73,8 +76,8 @@ async fn garbage_collection_changes_no_span_even_if_the_safe_point_passes_its_cu
     let stored_rows = |machine: &Machine| machine.handle.store().snapshot().digest(&[], &[]).unwrap().rows;
     for safe_point in [10, 15, 1 << 40] {
         machine.command(AdvanceSafePoint(ts(safe_point))).await;
-        let (before, rows) =
-            ([span(&mut machine, b"").await, span(&mut machine, &cursor).await], stored_rows(&machine));
+        let before = [span(&mut machine, b"").await, span(&mut machine, &cursor).await];
+        let rows = stored_rows(&machine);
         collect_garbage(&machine);
         assert!(stored_rows(&machine) < rows, "nothing was collected at {safe_point}");
         assert_eq!([span(&mut machine, b"").await, span(&mut machine, &cursor).await], before, "at {safe_point}");
@@ -108,7 +111,8 @@ fn a_replica_abstains_if_garbage_collection_overtakes_its_digest() {
 fn a_large_store_is_hashed_in_steps_and_only_for_the_latest_request() {
     let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
-        let (mut machine, value) = (Machine::new().await, "v".repeat(512 << 10));
+        let mut machine = Machine::new().await;
+        let value = "v".repeat(512 << 10);
         for commit_ts in 1..=300 {
             machine.write(commit_ts, put("k", &value)).await;
         }
@@ -126,7 +130,8 @@ fn a_large_store_is_hashed_in_steps_and_only_for_the_latest_request() {
 
 #[tokio::test]
 async fn a_verdict_stops_only_the_store_whose_digest_differed_and_survives_snapshots_and_restarts() {
-    let (env, dirs) = (env(), [(); 3].map(|()| tempfile::tempdir().unwrap()));
+    let env = env();
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let mut machines = Vec::new();
     for (dir, value) in dirs.iter().zip(["right", "wrong", "replaced"]) {
         let mut machine = Machine::bootstrapped(&env, dir.path()).await;

@@ -73,7 +73,8 @@ fn txn_step() -> impl Strategy<Value = TxnWrite> {
     let names = proptest::collection::vec(name(), 1..3);
     let raw = || (0u64..40).prop_map(tick);
     (1u8..4, 1u32..3, raw(), raw(), names, 0u8..8).prop_map(|(id, number, start, commit_ts, names, what)| {
-        let (this, names) = (txn(id, number), names.iter().map(String::as_str).collect::<Vec<_>>());
+        let this = txn(id, number);
+        let names = names.iter().map(String::as_str).collect::<Vec<_>>();
         let mutations = || puts(&names.iter().map(|name| (*name, "t")).collect::<Vec<_>>());
         let primary = names[0];
         match what {
@@ -169,7 +170,8 @@ fn reference(log: &[Entry]) -> (Digest, Vec<ApplyReply>) {
     let dir = tempfile::tempdir().unwrap();
     let mut replica = Replica::open(&env(), &dir.path().join("store"));
     let replies = log.iter().flat_map(|entry| replica.apply(std::slice::from_ref(entry))).collect();
-    let (snapshot, mut locks) = (replica.store.snapshot(), 0);
+    let snapshot = replica.store.snapshot();
+    let mut locks = 0;
     for owned in &replica.state.owned {
         let count = &mut |_, _| {
             locks += 1;

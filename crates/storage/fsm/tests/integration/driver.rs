@@ -170,7 +170,8 @@ async fn a_write_stall_does_not_block_other_tasks() {
     });
     let applies = tokio::spawn(async move {
         for n in 1..=200 {
-            let (stalled, before) = (machine.handle.store().is_write_stalled(), ticks.load(Ordering::Relaxed));
+            let stalled = machine.handle.store().is_write_stalled();
+            let before = ticks.load(Ordering::Relaxed);
             machine.write(n * 10, WriteKind::Put { key: key("k"), value: value.clone(), ttl_ms: None }).await;
             if stalled && ticks.load(Ordering::Relaxed) > before + 5 {
                 return;
@@ -356,7 +357,8 @@ async fn concurrent_readers_see_the_right_version_or_a_refusal() {
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let readers: Vec<_> = [&machine, &follower]
         .map(|m| {
-            let (handle, stop) = (m.handle.clone(), stop.clone());
+            let handle = m.handle.clone();
+            let stop = stop.clone();
             tokio::task::spawn_blocking(move || {
                 let mut successes = 0u64;
                 while successes == 0 || !stop.load(Ordering::Relaxed) {

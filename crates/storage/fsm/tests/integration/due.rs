@@ -15,7 +15,8 @@ async fn run(machine: &mut Machine, now: u64, this: TxnWrite) {
 
 /// The route keys of the records that are due at `second`.
 fn take(due: &mut DueRecords, machine: &Machine, second: u64) -> Vec<Bytes> {
-    let (mut keys, horizon) = (Vec::new(), ts(second * SECOND));
+    let mut keys = Vec::new();
+    let horizon = ts(second * SECOND);
     while due.has_page(&machine.handle, horizon) {
         match due.next_removal(&machine.handle, horizon).unwrap() {
             Some(drover_fsm::Command::RemoveRecords(names)) => {
@@ -38,7 +39,8 @@ async fn under_steady_writes_each_record_is_named_when_it_is_due_and_none_is_rea
         let expected: Vec<_> = (second > 10).then(|| key(&format!("k{}", second - 10))).into_iter().collect();
         assert_eq!(take(&mut outcomes, &machine, second), expected);
         assert_eq!(take(&mut txns, &machine, second.saturating_sub(9)), expected);
-        let (now, name) = (second * SECOND, format!("k{second}"));
+        let now = second * SECOND;
+        let name = format!("k{second}");
         machine.command(Command::Write(vec![once(now + 1, put(&name, "v"), "id", now + 9 * SECOND + 1)])).await;
         run(&mut machine, now + 3, commit(txn(second as u8, 1), now + 2, puts(&[(&name, "v")]), reads(&[], &[]))).await;
     }
@@ -53,7 +55,8 @@ async fn under_steady_writes_each_record_is_named_when_it_is_due_and_none_is_rea
 #[tokio::test(flavor = "multi_thread")]
 async fn listed_records_are_divided_into_small_pages() {
     let mut machine = Machine::new().await;
-    let (mut due, horizon) = (DueRecords::new(RecordClass::Idempotency), ts(5 * SECOND));
+    let mut due = DueRecords::new(RecordClass::Idempotency);
+    let horizon = ts(5 * SECOND);
     assert!(take(&mut due, &machine, 0).is_empty());
     let write = |n: u64| once(10 + n, put("k", ""), &format!("id{n}"), if n < 450 { SECOND } else { 9 * SECOND });
     machine.command(Command::Write((0..500).map(write).collect())).await;
@@ -72,7 +75,8 @@ async fn records_under_one_long_key_are_removed_in_small_pages() {
     let long = "k".repeat(60_000);
     let writes = (0..40).map(|n| once(10 + n, put(&long, ""), &format!("id{n}"), 50));
     machine.command(Command::Write(writes.collect())).await;
-    let (mut due, mut listed) = (DueRecords::new(RecordClass::Idempotency), 0);
+    let mut due = DueRecords::new(RecordClass::Idempotency);
+    let mut listed = 0;
     while due.has_page(&machine.handle, ts(100)) {
         let Some(Command::RemoveRecords(names)) = due.next_removal(&machine.handle, ts(100)).unwrap() else { continue };
         assert!(names.len() * long.len() < 2 << 20, "{} names in one page", names.len());
@@ -130,7 +134,8 @@ async fn the_safe_point_advances_without_reading_every_lock() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_from_before_a_restart_still_stops_the_safe_point() {
-    let (dir, env) = (tempfile::tempdir().unwrap(), env());
+    let dir = tempfile::tempdir().unwrap();
+    let env = env();
     let mut machine = Machine::bootstrapped(&env, dir.path()).await;
     run(&mut machine, 20, prepare(txn(1, 1), 12, "k", puts(&[("k", "1")]))).await;
     machine.handle.flush().await.unwrap();

@@ -39,7 +39,8 @@ fn only_wrong_bytes_are_proof_of_damage() {
 #[tokio::test]
 async fn a_fatal_failure_counts_even_after_damage() {
     let machine = Machine::new().await;
-    let (failure, fatal) = (machine.handle.failure(), machine.handle.fatal_failure());
+    let failure = machine.handle.failure();
+    let fatal = machine.handle.fatal_failure();
     machine.handle.report_read_error(&no_descriptors().into());
     assert_eq!(machine.handle.failure_grade(), Grade::Shortage);
     machine.handle.report_read_error(&bad_block().into());

@@ -91,7 +91,8 @@ async fn history_and_its_digest_survive_a_snapshot_a_restart_and_an_abandoned_mo
     // Seven versions, the group's state and the list.
     assert_eq!(leader.digest_now().await.rows, 9);
     leader.move_step(arm()).await;
-    let (snapshot, mut follower) = (leader.latest_snapshot().await, Machine::open(&env(), dirs[1].path()));
+    let snapshot = leader.latest_snapshot().await;
+    let mut follower = Machine::open(&env(), dirs[1].path());
     follower.machine.install_snapshot(&snapshot.meta, snapshot.snapshot).await.unwrap();
     drop(follower);
     let mut follower = Machine::open(&env(), dirs[1].path());
@@ -109,7 +110,8 @@ async fn history_and_its_digest_survive_a_snapshot_a_restart_and_an_abandoned_mo
 #[tokio::test]
 async fn history_moves_with_its_range() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());
-    let (mut source, mut target) = (Machine::with_history(&dirs[0]).await, Machine::open(&env(), dirs[1].path()));
+    let mut source = Machine::with_history(&dirs[0]).await;
+    let mut target = Machine::open(&env(), dirs[1].path());
     target.command(Command::GrantRange(vec![grant("a", "c", 1)])).await;
     target.move_step(MoveStep::PrepareMerge { interval: interval("c", "e"), shard: ShardId(1), source: GROUP }).await;
     let armed_at = source.next_index();
@@ -127,7 +129,8 @@ async fn history_moves_with_its_range() {
         chunk.close = close;
         target.move_step(MoveStep::ImportChunk(chunk)).await;
     }
-    let (route, version) = (RouteId(2), CatalogVersion(1));
+    let route = RouteId(2);
+    let version = CatalogVersion(1);
     for step in [MoveStep::ApplyWriteFence, MoveStep::Seal, MoveStep::ArmReadFence, MoveStep::Release { version }] {
         source.move_step(step).await;
     }

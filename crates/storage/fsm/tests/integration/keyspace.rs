@@ -39,7 +39,8 @@ async fn an_export_has_the_history_from_its_hold_on_whatever_the_page_size() {
     machine.command(backfill(&[&kept[..], &dropped].concat())).await;
     let history = |prefix| ChangesQuery::new(Interval::prefix(prefix), ts(20), ts(50));
     for rows in 0..4 {
-        let (mut query, mut exported) = (history("a").page(rows, 0), Vec::new());
+        let mut query = history("a").page(rows, 0);
+        let mut exported = Vec::new();
         while exported.is_empty() || query.cursor.is_some() {
             let page = machine.handle.export(&query, V1).unwrap();
             exported.extend(page.changes);
@@ -73,7 +74,8 @@ async fn dead_versions_decide_a_dual_read_and_late_requests_cannot_revive_them()
     let get = || handle.primary_get(&["a", "b", "c"].map(key), ts(30), V1, &Limits::default());
     let expiries = get().unwrap().into_iter().map(|found| found?.expire_at);
     assert_eq!(expiries.collect::<Vec<_>>(), [Some(ts(20)), Some(ts(25)), None]);
-    let (interval, limits) = (interval("a", ""), ScanLimits::default());
+    let interval = interval("a", "");
+    let limits = ScanLimits::default();
     let scan = ScanRequest {
         interval,
         read_ts: ts(30),
@@ -116,7 +118,8 @@ fn a_purge_keeps_records_and_neighbours_in_any_batching() {
 async fn a_removed_record_still_counts_for_a_retry() {
     let mut machine = Machine::new().await;
     machine.command(Command::Write(vec![once(10, put("a", "v"), "i", 50)])).await;
-    let (handle, query) = (machine.handle.clone(), ChangesQuery::new(interval("a", ""), ts(1), ts(1)));
+    let handle = machine.handle.clone();
+    let query = ChangesQuery::new(interval("a", ""), ts(1), ts(1));
     let has = |name, not_after| {
         handle.may_have_outcome(&key("a"), &Idempotency { key: key(name), not_after: ts(not_after) }, V1).unwrap()
     };

@@ -176,7 +176,8 @@ impl World {
 
     /// Drives the job to its end, resuming and retrying as needed.
     fn finish(&mut self) {
-        (self.drive.pause_fits, self.drive.overrun) = (true, false);
+        self.drive.pause_fits = true;
+        self.drive.overrun = false;
         for _ in 0..2_000 {
             if self.drive.job.phase.has_ended() {
                 return;

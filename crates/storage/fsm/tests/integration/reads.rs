@@ -189,7 +189,8 @@ async fn keys_newer_than_the_snapshot_count_against_the_page_budget() {
     let old = ["a", "z"].map(|name| at(5, put(name, "v")));
     let young = (0..=SCAN_BUDGET_ROWS).map(|n| at(20, put(&format!("b{n:08}"), "")));
     let (_dir, machine) = filled(old.into_iter().chain(young).collect()).await;
-    let (above_first, last) = ("b00000000\0", format!("b{SCAN_BUDGET_ROWS:08}"));
+    let above_first = "b00000000\0";
+    let last = format!("b{SCAN_BUDGET_ROWS:08}");
     // Columns: direction, scanned interval, the first page's cursor, the remaining interval, and the key in it.
     let table = [
         (false, interval("b", ""), key(&last), interval(&last, ""), "z"),
@@ -218,7 +219,8 @@ async fn validation_limits_count_visible_rows_and_scanned_keys() {
     let deleted = vec![at(10, put("b1", "v")), at(10, put("b2", "v")), at(12, delete("b1")), at(12, delete("b2"))];
     let other_shard = vec![at(13, put("n1", "v"))];
     let (_dir, mut machine) = filled([early, deleted, other_shard].concat()).await;
-    let (all, late) = ([("b", "z")], 0x2_0000);
+    let all = [("b", "z")];
+    let late = 0x2_0000;
     let twice = [("b", "c"), ("b", "z")];
     // Columns: case, snapshot, ranges, visible rows, keys with versions.
     type Case<'a> = (&'a str, u64, &'a [(&'a str, &'a str)], u64, u64);

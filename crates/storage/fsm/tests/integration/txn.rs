@@ -300,7 +300,8 @@ fn a_prepare_of_the_primary_after_a_rollback_is_refused() {
 #[test]
 fn a_prepare_that_comes_after_the_resolution_locks_nothing() {
     let (_dir, mut replica) = replica();
-    let (done, undone) = (txn(1, 1), txn(2, 1));
+    let done = txn(1, 1);
+    let undone = txn(2, 1);
     let late = |this| prepare(this, 9, "elsewhere", puts(&[("b", "1")]));
     replica.run(10, late(done)).unwrap();
     replica.run(11, resolve(done, 9, Some(10), &["b"])).unwrap();
@@ -394,7 +395,8 @@ fn a_step_that_was_admitted_in_another_term_does_nothing() {
 fn a_higher_attempt_permanently_supersedes_a_lower_one() {
     let (_dir, mut here) = replica();
     let (_dir, mut there) = replica();
-    let (first, second) = (txn(1, 1), txn(1, 2));
+    let first = txn(1, 1);
+    let second = txn(1, 2);
     let mutations = || puts(&[("k", "1")]);
     let elsewhere = || puts(&[("b", "1")]);
     here.run(10, prepare(first, 9, "k", mutations())).unwrap();
@@ -446,7 +448,9 @@ fn a_one_phase_retry_removes_the_locks_of_the_previous_attempt() {
 #[test]
 fn records_stay_until_the_horizon_has_passed_and_all_is_resolved() {
     let (_dir, mut replica) = replica();
-    let (one, two, gone) = (txn(1, 1), txn(2, 1), txn(3, 1));
+    let one = txn(1, 1);
+    let two = txn(2, 1);
+    let gone = txn(3, 1);
     replica.run(20, commit(one, 9, puts(&[("b", "1")]), reads(&[], &[]))).unwrap();
     replica.run(21, prepare(two, 10, "k", puts(&[("k", "1")]))).unwrap();
     replica.run(22, decide(two, 10, 22, &["k"], &["far"])).unwrap();
@@ -495,7 +499,8 @@ fn records_stay_until_the_horizon_has_passed_and_all_is_resolved() {
 #[test]
 fn only_the_attempt_that_was_committed_declares_its_locks_resolved() {
     let (_dir, mut replica) = replica();
-    let (first, second) = (txn(1, 1), txn(1, 2));
+    let first = txn(1, 1);
+    let second = txn(1, 2);
     replica.run(20, prepare(first, 10, "k", puts(&[("k", "1")]))).unwrap();
     replica.run(21, prepare(second, 10, "k", puts(&[("k", "1")]))).unwrap();
     assert_eq!(replica.run(22, decide(second, 10, 22, &["k"], &["far"])), committed(22));

@@ -14,7 +14,9 @@ const NODE: NodeId = NodeId(1);
 const WALK_BYTES: usize = 20_000;
 
 fn span(start: &str, end: &str, after: u64, through: u64) -> SpanRead {
-    let (interval, from, through) = (interval(start, end), Position::after(ts(after)), ts(through));
+    let interval = interval(start, end);
+    let from = Position::after(ts(after));
+    let through = ts(through);
     SpanRead { interval, observed: V1.unwrap(), topic: Topic(7), from, through, previous: true, max_bytes: 5_000 }
 }
 
@@ -28,7 +30,8 @@ fn check(fsm: &FsmHandle, mut span: SpanRead) -> usize {
     let mut stored: Vec<_> =
         stored.unwrap().changes.into_iter().map(|one| (one.commit_ts, one.key, one.value)).collect();
     stored.sort();
-    let (mut events, mut walks) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut walks = 0;
     while span.from.ts <= span.through {
         match read(fsm, &span).unwrap() {
             SpanOutcome::Page(page) => {
@@ -116,7 +119,8 @@ async fn a_span_that_is_armed_amid_a_batch_misses_nothing() {
 /// Hazard H68.
 #[tokio::test]
 async fn versions_that_arrive_in_a_snapshot_are_found() {
-    let (env, dirs) = (env(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let env = env();
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let mut ahead = Machine::bootstrapped(&env, dirs[0].path()).await;
     let mut behind = Machine::bootstrapped(&env, dirs[1].path()).await;
     read(&behind.handle, &span("a", "", 0, 0)).unwrap();
@@ -155,7 +159,8 @@ async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() 
         forget_recent_writes(&fsm);
         fsm.watch_index().set_limit(limit);
         let mut parts = [("a", "c"), ("k", "m"), ("n", "o")].map(|(start, end)| span(start, end, 0, 1_200));
-        let (mut events, mut walks) = (0, 0);
+        let mut events = 0;
+        let mut walks = 0;
         // A second watch of the same parts stays at its start, and must not starve the first.
         let behind = parts.clone();
         while parts[0].from.ts <= ts(if limit == 0 { 50 } else { 1_200 }) {
@@ -185,11 +190,13 @@ async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() 
 #[tokio::test]
 async fn hints_coalesce_and_an_unrenewed_subscription_leaves_nothing() {
     let mut machine = Machine::new().await;
-    let (fsm, index) = (machine.handle.clone(), machine.handle.watch_index().clone());
+    let fsm = machine.handle.clone();
+    let index = machine.handle.watch_index().clone();
     index.set_limit(1 << 20);
     read(&fsm, &span("b", "c", 0, 0)).unwrap();
     assert!(index.needs_sweeper() && !index.needs_sweeper());
-    let (mut abandoned, mut poll) = (Box::pin(index.hints(NODE)), Box::pin(index.hints(NODE)));
+    let mut abandoned = Box::pin(index.hints(NODE));
+    let mut poll = Box::pin(index.hints(NODE));
     machine.write(1, put("c", "outside")).await;
     assert_eq!([(&mut abandoned).now_or_never(), (&mut poll).now_or_never()], [None, None]);
     fill(&mut machine, 2..12).await;
@@ -202,7 +209,8 @@ async fn hints_coalesce_and_an_unrenewed_subscription_leaves_nothing() {
 #[tokio::test]
 async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
     let mut machine = Machine::new().await;
-    let (fsm, index) = (machine.handle.clone(), machine.handle.watch_index().clone());
+    let fsm = machine.handle.clone();
+    let index = machine.handle.watch_index().clone();
     index.set_limit(1 << 20);
     read(&fsm, &span("b", "c", 0, 0)).unwrap();
     read(&fsm, &SpanRead { topic: Topic(7).with_read_ahead(false), ..span("l", "m", 0, 0) }).unwrap();

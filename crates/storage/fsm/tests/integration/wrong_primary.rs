@@ -20,7 +20,8 @@ fn run(replica: &mut Replica, step: TxnWrite) -> OpResult {
     let entry = DecodedEntry::decode(Entry { log_id: log_id(1, replica.next_index()), payload }).unwrap();
     let prepared = apply_batch(&replica.store, &replica.state, &replica.catalog, &replica.applied, &[entry]);
     let mut committed = prepared.unwrap().commit().unwrap();
-    (replica.state, replica.applied) = (committed.state, committed.applied);
+    replica.state = committed.state;
+    replica.applied = committed.applied;
     let Some(ApplyReply::Writes(mut results)) = committed.replies.pop() else { panic!("the entry has a write") };
     results.remove(0)
 }
@@ -35,7 +36,8 @@ fn abort(role: KeyRole) -> TxnWrite {
 }
 
 fn resolve(verdict: Verdict) -> TxnWrite {
-    let (keys, primary) = (vec!["z".into()], Some("a".into()));
+    let keys = vec!["z".into()];
+    let primary = Some("a".into());
     TxnWrite::Resolve(TxnResolve { txn: txn(1, 1), start_ts: ts(START), verdict, keys, primary })
 }
 
@@ -83,7 +85,8 @@ fn a_lock_or_a_marker_counts_before_the_record_of_an_earlier_abort() {
 #[test]
 fn a_marker_without_a_fingerprint_does_not_acknowledge_another_primary() {
     let dir = tempfile::tempdir().unwrap();
-    let (replica, commit_ts) = (&mut Replica::bootstrapped(dir.path()), ts(15));
+    let replica = &mut Replica::bootstrapped(dir.path());
+    let commit_ts = ts(15);
     run(replica, resolve(Verdict::Committed { commit_ts })).unwrap();
     assert_eq!(run(replica, lock("a", &[("z", "v")])), Ok(Outcome::TxnCommitted { commit_ts }));
     assert_eq!(run(replica, lock("z", &[("z", "v")])), Err(Refusal::TxnReused));
@@ -103,7 +106,8 @@ fn the_record_of_an_abort_outlasts_every_snapshot_that_was_taken_before_it() {
 #[test]
 fn a_marker_that_has_outlived_its_record_acknowledges_no_prepare_of_the_primary() {
     let dir = tempfile::tempdir().unwrap();
-    let (replica, verdict) = (&mut Replica::bootstrapped(dir.path()), Verdict::Committed { commit_ts: ts(5) });
+    let replica = &mut Replica::bootstrapped(dir.path());
+    let verdict = Verdict::Committed { commit_ts: ts(5) };
     let old =
         TxnResolve { txn: txn(1, 1), start_ts: ts(4), verdict, keys: vec!["a".into()], primary: Some("a".into()) };
     run(replica, TxnWrite::Resolve(old)).unwrap();
@@ -114,7 +118,8 @@ fn a_marker_that_has_outlived_its_record_acknowledges_no_prepare_of_the_primary(
 fn an_older_transaction_with_the_same_id_does_not_shorten_the_life_of_a_record() {
     let dir = tempfile::tempdir().unwrap();
     let replica = &mut Replica::bootstrapped(dir.path());
-    let (cause, role) = (RollbackCause::Asked, KeyRole::Primary);
+    let cause = RollbackCause::Asked;
+    let role = KeyRole::Primary;
     let rollback = TxnRollback { txn: txn(1, 1), start_ts: ts(START), primary: "a".into(), cause, role };
     run(replica, TxnWrite::Rollback(rollback)).unwrap();
     run(replica, prepare(txn(1, 2), START - 1, "a", puts(&[("a", "v")]))).unwrap();

@@ -124,7 +124,8 @@ impl HeadCache {
 
 /// Decodes a stored version. Returns `None` unless its key is plain.
 fn plain_row(key: &[u8], value: &[u8], sequence: Sequence) -> Result<Option<Row>, StoreError> {
-    let ((prefix, commit_ts), head) = (split(key)?, VersionHead::decode(key, value)?);
+    let (prefix, commit_ts) = split(key)?;
+    let head = VersionHead::decode(key, value)?;
     let is_plain = RowPrefix::decode(prefix)?.family == KeyFamily::PLAIN;
     Ok(is_plain.then(|| Row { prefix: prefix.into(), commit_ts, head, sequence }))
 }

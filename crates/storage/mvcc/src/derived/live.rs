@@ -216,7 +216,8 @@ impl Finder<'_, '_> {
         if life.is_dead_at(self.scan.dead_by) {
             open.credit = MAX_CREDIT.min(open.credit + 1);
         } else {
-            (open.credit, open.live) = (open.credit - life.cost, open.live + 1);
+            open.credit -= life.cost;
+            open.live += 1;
         }
         if life.is_dead_at(long_before(self.scan.dead_by)) {
             open.run.omit(life);

@@ -51,12 +51,14 @@ impl LockKeys {
             match (self.keys.get_mut(&key[..]), lock.is_some()) {
                 (Some(released), true) => self.held += u64::from(std::mem::replace(released, NEVER) != NEVER),
                 (Some(released), false) if *released == NEVER => {
-                    (*released, self.held) = (sequence, self.held - 1);
+                    *released = sequence;
+                    self.held -= 1;
                     self.released.push_back((Bytes::copy_from_slice(key), sequence));
                 }
                 (None, true) if self.bytes < MAX_BYTES => {
                     self.keys.insert(Bytes::copy_from_slice(key), NEVER);
-                    (self.held, self.bytes) = (self.held + 1, self.bytes + KEY_BYTES + key.len());
+                    self.held += 1;
+                    self.bytes += KEY_BYTES + key.len();
                 }
                 _ => {}
             }
@@ -65,8 +67,8 @@ impl LockKeys {
             let Some((key, released)) = self.released.pop_front() else { break };
             if self.keys.get(&key) == Some(&released) {
                 self.keys.remove(&key);
-                (self.bytes, self.complete_from) =
-                    (self.bytes - KEY_BYTES - key.len(), self.complete_from.max(released));
+                self.bytes = self.bytes - KEY_BYTES - key.len();
+                self.complete_from = self.complete_from.max(released);
             }
         }
         self.complete_from = if count == Some(self.held) { self.complete_from.min(sequence) } else { NEVER };

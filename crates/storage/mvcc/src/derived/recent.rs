@@ -49,7 +49,8 @@ impl Block {
 
     /// The range from the lowest key to the highest, and the last write.
     fn extent(&self) -> Option<(PhysicalRange, Sequence)> {
-        let (lower, upper) = (self.iter().min()?.0.to_vec(), [self.iter().max()?.0, &[0]].concat());
+        let lower = self.iter().min()?.0.to_vec();
+        let upper = [self.iter().max()?.0, &[0]].concat();
         Some((PhysicalRange { lower, upper: Some(upper) }, self.writes.last()?.1))
     }
 

@@ -66,7 +66,8 @@ pub(super) fn long_before(now: Timestamp) -> Timestamp {
 impl Run {
     /// Counts a dead key without listing it.
     pub fn omit(&mut self, life: Life) {
-        (self.dead, self.dead_from) = (self.dead + 1, self.dead_from.max(life.dead_from));
+        self.dead += 1;
+        self.dead_from = self.dead_from.max(life.dead_from);
     }
 
     /// Lists a version, unless its key has a newer one. Returns the bytes by which the run grew.
@@ -97,7 +98,8 @@ impl Run {
     /// Whether the run is worth having for a scan at `now`: it skips enough dead keys, and its lookups cost at most
     /// `factor` times the steps saved.
     pub fn is_useful(&self, now: Timestamp, factor: usize) -> bool {
-        let (mut steps, mut cost) = (self.dead, 0);
+        let mut steps = self.dead;
+        let mut cost = 0;
         for Listed { life, .. } in &self.listed {
             if life.is_dead_at(now) { steps += 1 } else { cost += life.cost }
         }
@@ -122,7 +124,8 @@ impl Run {
     pub fn join(mut self, next: Self) -> Self {
         assert_eq!(self.range.upper.as_ref(), Some(&next.range.lower));
         self.listed.extend(next.listed);
-        let (range, dead_from) = (PhysicalRange { upper: next.range.upper, ..self.range }, self.dead_from);
+        let range = PhysicalRange { upper: next.range.upper, ..self.range };
+        let dead_from = self.dead_from;
         Self { range, dead_from: dead_from.max(next.dead_from), dead: self.dead + next.dead, ..self }
     }
 
@@ -130,7 +133,9 @@ impl Run {
     /// split indefinitely.
     pub fn split(mut self, edge: Vec<u8>) -> [Self; 2] {
         let rest = self.listed.split_off(self.listed.partition_point(|listed| listed.prefix < edge));
-        let ((low, high), dead_from, dead) = (self.range.split_at(edge), self.dead_from, self.dead / 2);
+        let (low, high) = self.range.split_at(edge);
+        let dead_from = self.dead_from;
+        let dead = self.dead / 2;
         [Self { range: low, dead_from, dead, listed: self.listed }, Self { range: high, dead_from, dead, listed: rest }]
     }
 }

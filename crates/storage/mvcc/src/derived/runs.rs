@@ -84,7 +84,8 @@ impl Runs {
             }
             let known = self.known.get_mut(&lower).expect("the run was just found");
             known.scanned = Instant::now();
-            let (run, old) = (&mut known.run, long_before(now));
+            let run = &mut known.run;
+            let old = long_before(now);
             if run.listed.iter().any(|listed| listed.life.is_dead_at(old)) {
                 self.memory.free(run.bytes());
                 run.settle(now, MAX_RECENT);
@@ -123,7 +124,8 @@ impl Runs {
         if known.run.listed.len() < 2 * MAX_LISTED && !self.memory.is_pool_above(100) {
             return;
         }
-        let (lower, now) = (lower.clone(), life.commit_ts);
+        let lower = lower.clone();
+        let now = life.commit_ts;
         let Known { mut run, scanned } = self.take(&lower);
         self.settle(&mut run, now);
         let is_full = run.listed.len() > MAX_LISTED || run.dead > MAX_DEAD;
@@ -148,7 +150,8 @@ impl Runs {
 
     /// Drops idle runs.
     pub fn trim(&mut self, rules: &EffectiveRules) {
-        let (is_short, is_full) = (self.memory.is_pool_above(SPARE_PERCENT), self.memory.is_pool_above(90));
+        let is_short = self.memory.is_pool_above(SPARE_PERCENT);
+        let is_full = self.memory.is_pool_above(90);
         let is_idle = |lower: &Vec<u8>, Known { run, scanned }: &mut Known| {
             scanned.elapsed() > MAX_IDLE_IF_SHORT && (is_full || is_short && !run.is_compact())
                 || scanned.elapsed() > MAX_IDLE && rules.of(lower) >= Some(run.dead_from)

@@ -77,7 +77,9 @@ impl HeadScan<'_, '_> {
     }
 
     fn stored(&self, range: PhysicalRange, visit: &mut VisitHead<'_>) -> Scanned {
-        let (mut rest, mut rows, mut result) = (range.clone(), Vec::new(), Ok(ControlFlow::Continue(())));
+        let mut rest = range.clone();
+        let mut rows = Vec::new();
+        let mut result = Ok(ControlFlow::Continue(()));
         let mut on_key = |route_key: Bytes, newest: Option<(Timestamp, VersionHead)>| {
             let (commit_ts, head) = newest.expect("no version lies above the highest timestamp");
             let key = LogicalKey::plain(route_key);

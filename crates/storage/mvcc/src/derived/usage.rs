@@ -66,7 +66,8 @@ impl Count {
 
     fn scan(&mut self, view: &View<'_>) -> Result<(), StoreError> {
         let Some(lower) = self.unscanned.take() else { return Ok(()) };
-        let (rest, mut cost) = (PhysicalRange { lower, upper: self.range.upper.clone() }, 0);
+        let rest = PhysicalRange { lower, upper: self.range.upper.clone() };
+        let mut cost = 0;
         let mut visit = |key: Bytes, newest: Option<(Timestamp, VersionHead)>| {
             if cost >= STEP_BYTES {
                 self.unscanned = Some(shard_prefix(self.shard, &key));

@@ -26,7 +26,8 @@ pub fn decompress(block: &[u8]) -> Option<Vec<u8>> {
     let mut content = vec![0_u8; varint(&mut stored).filter(|len| *len <= MAX_BLOCK_BYTES)?];
     let len = match compression {
         LZ4 => {
-            let (from, to) = (i32::try_from(stored.len()).ok()?, i32::try_from(content.len()).ok()?);
+            let from = i32::try_from(stored.len()).ok()?;
+            let to = i32::try_from(content.len()).ok()?;
             // SAFETY: whatever its input, the function stays within these lengths, which are those of the buffers.
             let len =
                 unsafe { lz4_sys::LZ4_decompress_safe(stored.as_ptr().cast(), content.as_mut_ptr().cast(), from, to) };
@@ -40,9 +41,13 @@ pub fn decompress(block: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the names and values in a metaindex or a block of properties.
 pub fn named_values(content: &[u8]) -> Option<Vec<(Vec<u8>, &[u8])>> {
-    let (mut rest, mut name, mut found) = (entries(content)?, Vec::new(), Vec::new());
+    let mut rest = entries(content)?;
+    let mut name = Vec::new();
+    let mut found = Vec::new();
     while !rest.is_empty() {
-        let (shared, unshared, value_len) = (varint(&mut rest)?, varint(&mut rest)?, varint(&mut rest)?);
+        let shared = varint(&mut rest)?;
+        let unshared = varint(&mut rest)?;
+        let value_len = varint(&mut rest)?;
         name = [name.get(..shared)?, rest.split_off(..unshared)?].concat();
         found.push((name.clone(), rest.split_off(..value_len)?));
     }
@@ -51,7 +56,8 @@ pub fn named_values(content: &[u8]) -> Option<Vec<(Vec<u8>, &[u8])>> {
 
 /// Returns the blocks that an index lists.
 pub fn indexed_blocks(content: &[u8]) -> Option<Vec<Range<usize>>> {
-    let (mut rest, mut found) = (entries(content)?, Vec::new());
+    let mut rest = entries(content)?;
+    let mut found = Vec::new();
     while !rest.is_empty() {
         let (0, key_len) = (varint(&mut rest)?, varint(&mut rest)?) else { return None };
         rest = rest.get(key_len..)?;

@@ -31,7 +31,8 @@ fn read_aligned(file: &File, range: &Range<usize>) -> io::Result<Vec<u8>> {
     let padding = range.start % ALIGNMENT;
     let len = (padding + range.len()).next_multiple_of(ALIGNMENT);
     let mut buffer = vec![0_u8; len + ALIGNMENT];
-    let (start, mut done) = (buffer.as_ptr().align_offset(ALIGNMENT), 0);
+    let start = buffer.as_ptr().align_offset(ALIGNMENT);
+    let mut done = 0;
     while done < padding + range.len() {
         let offset = range.start - padding + done;
         match file.read_at(&mut buffer[start + done..start + len.min(done + READ_BYTES)], offset as u64)? {

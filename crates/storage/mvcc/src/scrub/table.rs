@@ -74,7 +74,9 @@ impl Table {
     fn locate(&self, metaindex: Range<usize>) -> io::Result<Vec<Range<usize>>> {
         let listed_in = |index: &Range<usize>| understood(block::indexed_blocks(&self.content(index)?));
         let names = self.content(&metaindex)?;
-        let (mut blocks, mut indexed, mut has_partitions) = (vec![metaindex], Vec::new(), false);
+        let mut blocks = vec![metaindex];
+        let mut indexed = Vec::new();
+        let mut has_partitions = false;
         for (name, mut handle) in understood(block::named_values(&names))? {
             let extent = understood(block::handle(&mut handle))?;
             if name == b"rocksdb.index" {

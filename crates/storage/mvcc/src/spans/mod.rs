@@ -173,7 +173,8 @@ impl Spans {
     /// write a row for each. Some boundaries stay, because a sweep may have to step over the deleted rows.
     pub fn delete(&mut self, range: &PhysicalRange) {
         let inner = (Excluded(range.lower.clone()), range.upper.clone().map_or(Unbounded, Excluded));
-        let (mut joined, mut seen) = (Span::MISCOUNTED, 0_usize);
+        let mut joined = Span::MISCOUNTED;
+        let mut seen = 0_usize;
         let is_joined = |lower: &Vec<u8>, _: &mut Span| {
             seen += 1;
             !seen.is_multiple_of(STEP_SPANS) && !self.edges.contains(lower)
@@ -238,7 +239,8 @@ impl Spans {
     fn join(&mut self, boundary: &[u8], rules: &EffectiveRules) {
         let mut spans = self.by_lower.range::<[u8], _>((Unbounded, Included(boundary))).rev();
         let (Some((_, &above)), Some((lower, &below))) = (spans.next(), spans.next()) else { return };
-        let (lower, mut both) = (lower.clone(), below);
+        let lower = lower.clone();
+        let mut both = below;
         both.add(above);
         if both.bytes <= target_bytes(boundary) && !self.edges.contains(boundary) && !both.is_due(|| rules.of(&lower)) {
             self.remove(boundary);

@@ -159,9 +159,11 @@ mod tests {
     fn rows_match_golden_bytes() {
         let [newest, due] = [2, 3].map(Timestamp::from_raw);
         let golden = |numbers: &[u8]| numbers.iter().flat_map(|n| [0, 0, 0, 0, 0, 0, 0, *n]).collect::<Vec<_>>();
-        let (span, bytes) = (Span { newest, due, bytes: 4, spare_writes: 5, is_open: true }, golden(&[2, 3, 4, 5, 1]));
+        let span = Span { newest, due, bytes: 4, spare_writes: 5, is_open: true };
+        let bytes = golden(&[2, 3, 4, 5, 1]);
         assert_eq!((Span::decode(&bytes), Span::decode(&bytes[1..]), span.encode()), (Some(span), None, bytes));
-        let (header, bytes) = (Header { applied: 1, newest }, golden(&[1, 2]));
+        let header = Header { applied: 1, newest };
+        let bytes = golden(&[1, 2]);
         assert_eq!((Header::decode(&bytes), header.encode()), (Some(header), bytes));
     }
 }

@@ -63,7 +63,8 @@ impl Census {
 
     /// Returns the span. `lazily` delays a sweep that would find little.
     pub fn finish(&mut self, keeps_history: bool, lazily: impl Fn(Timestamp) -> Timestamp) -> Span {
-        let (mut span, live) = (self.span, self.span.bytes - self.history);
+        let mut span = self.span;
+        let live = self.span.bytes - self.history;
         span.spare_writes = self.keys * live.max(target_bytes(&self.prefix)) / (2 * live).max(1);
         span.expect_garbage(match self.history {
             0 => Timestamp::MAX,

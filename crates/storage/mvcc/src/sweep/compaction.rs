@@ -40,7 +40,8 @@ pub(super) fn compact(db: &Db, family: Family, range: &PhysicalRange) -> Compact
 
 impl Compaction {
     pub fn start(db: &Arc<Db>, family: Family, range: PhysicalRange) -> Result<Self, StoreError> {
-        let ((sender, outcome), own) = (mpsc::channel(), Arc::clone(db));
+        let (sender, outcome) = mpsc::channel();
+        let own = Arc::clone(db);
         let run = move || sender.send(compact(&own, family, &range)).expect("the receiver outlives the thread");
         let thread = thread::Builder::new().name("store-compact".to_owned()).spawn(run);
         let thread = thread.map_err(|error| StoreError::io("starting a compaction of", db.path(), &error))?;

@@ -33,7 +33,8 @@ pub(super) fn ranges(db: &Db, owned: &[PhysicalRange], free_bytes: u64) -> Vec<P
             let merged;
             (merged, rest) = rest.split_at(fits.count().max(1));
             if merged.len() >= MIN_FILES {
-                let (lower, upper) = (merged[0].start_key.clone(), merged[merged.len() - 1].end_key.clone());
+                let lower = merged[0].start_key.clone();
+                let upper = merged[merged.len() - 1].end_key.clone();
                 ranges.push(PhysicalRange { lower: lower.unwrap_or_default(), upper });
             }
         }

@@ -113,7 +113,8 @@ impl Work {
             // The end of a pass removes the boundaries within its span.
             if self.pass.is_none() && self.ranges != ranges {
                 store.spans().align(&ranges);
-                (self.ranges, self.is_planned) = (ranges.clone(), false);
+                self.ranges = ranges.clone();
+                self.is_planned = false;
             }
             let Some(mut pass) = self.pass.take().or_else(|| Pass::start(store, &self.next, rules)) else { break };
             self.is_planned = false;
@@ -145,7 +146,8 @@ impl Work {
     }
 
     fn plan_compactions(&mut self, store: &GroupStore) -> Result<(), StoreError> {
-        let (db, limits) = (store.db(), self.limits);
+        let db = store.db();
+        let limits = self.limits;
         // Unflushed rows count as retained, so they may mask as much garbage. Even an empty memtable has a size.
         self.is_planned = engine::property(db, Family::Data, properties::CUR_SIZE_ALL_MEM_TABLES) < MIN_GARBAGE_BYTES;
         let stored = TableTotals::of(db, Family::Data).row_bytes;

@@ -55,7 +55,9 @@ impl Pass {
         let db = store.db();
         let Self { range, next, census } = self;
         let mut progress = SweepProgress::default();
-        let (mut ranker, mut dead, mut batch) = (Ranker::default(), DeadVersions::default(), WriteBatch::default());
+        let mut ranker = Ranker::default();
+        let mut dead = DeadVersions::default();
+        let mut batch = WriteBatch::default();
         let view = View::latest(db);
         let mut rows = view.rows(Family::Data, range, Caching::Bypass);
         rows.seek(next.as_slice());

@@ -58,7 +58,8 @@ pub(super) fn regions(mut spans: &[(Vec<u8>, u64)], measure: impl Fn(&PhysicalRa
             upper: next.map(|(upper, _)| upper.clone()),
         };
         let (own, rest) = spans.split_at(1 + later.partition_point(|next| measure(&up_to(Some(next))) < REGION_BYTES));
-        let (range, retained) = (up_to(rest.first()), own.iter().map(|(_, bytes)| bytes).sum());
+        let range = up_to(rest.first());
+        let retained = own.iter().map(|(_, bytes)| bytes).sum();
         regions.push(Region { file_bytes: measure(&range), range, retained });
         spans = rest;
     }
@@ -151,7 +152,8 @@ mod tests {
     #[test]
     fn most_spans_of_a_large_store_are_not_measured() {
         let spans: Vec<_> = (0..128_u32 << 10).map(|mib| (mib.to_be_bytes().to_vec(), 1 << 20)).collect();
-        let (calls, mib) = (std::cell::Cell::new(0), |key: &[u8]| u32::from_be_bytes(key.try_into().unwrap()));
+        let calls = std::cell::Cell::new(0);
+        let mib = |key: &[u8]| u32::from_be_bytes(key.try_into().unwrap());
         let found = regions(&spans, |range| {
             calls.update(|calls| calls + 1);
             u64::from(range.upper.as_deref().map_or(128 << 10, mib) - mib(&range.lower)) << 20

@@ -115,7 +115,8 @@ impl TableDir {
     }
 
     fn write(&self, id: TableId, offset: u64, data: &[u8], checksum: &mut Xxh3) -> io::Result<()> {
-        let (part, end) = (self.path_of(id).with_extension(PART), offset + data.len() as u64);
+        let part = self.path_of(id).with_extension(PART);
+        let end = offset + data.len() as u64;
         checksum.update(data);
         let differs = end == id.bytes && checksum.digest128() != id.checksum && guards::on(Guard::TableVerified);
         if differs || end > id.bytes || data.is_empty() {
@@ -207,7 +208,8 @@ impl TableDir {
         range: PhysicalRange,
         span: Span,
     ) -> Result<(), StoreError> {
-        let (path, link) = (self.path_of(id), self.path.join("ingest").with_extension(PART));
+        let path = self.path_of(id);
+        let link = self.path.join("ingest").with_extension(PART);
         let failed = |error: io::Error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::InvalidData => {
                 StoreError::Corruption { message: format!("table file {}: {error}", path.display()) }
@@ -285,7 +287,8 @@ impl TableDir {
         let is_needed = |state: &FileState| {
             (state.is_unplaced || state.needed_through > purged) && guards::on(Guard::TableOutlivesEntry)
         };
-        let (mut partial, mut files) = (self.partial.lock(), self.files.lock());
+        let mut partial = self.partial.lock();
+        let mut files = self.files.lock();
         let Some((&id, _)) = files.iter().find(|(_, state)| !is_needed(state)) else { return Ok(false) };
         files.remove(&id);
         drop(files);
@@ -317,7 +320,9 @@ mod tests {
     fn senders_take_turns_and_a_restart_keeps_only_complete_files() {
         let root = tempfile::tempdir().unwrap();
         let content: Vec<u8> = (0..200_000_u32).flat_map(u32::to_be_bytes).collect();
-        let (id, cut, tables) = (TableId::of(&content), 300 << 10, open(&root));
+        let id = TableId::of(&content);
+        let cut = 300 << 10;
+        let tables = open(&root);
         for _sender in 0..2 {
             assert_eq!(tables.append(id, 0, &content[..cut]).unwrap(), cut as u64);
         }
@@ -335,7 +340,8 @@ mod tests {
     #[test]
     fn damaged_content_is_neither_accepted_nor_served() {
         let root = tempfile::tempdir().unwrap();
-        let (id, tables) = (TableId::of(b"hello"), open(&root));
+        let id = TableId::of(b"hello");
+        let tables = open(&root);
         for rest in ["LO", "lo!", ""] {
             tables.append(id, 0, b"hel").unwrap();
             assert_eq!(tables.append(id, 3, rest.as_bytes()).unwrap_err().kind(), ErrorKind::InvalidData);

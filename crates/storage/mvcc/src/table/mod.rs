@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn golden_file_name() {
-        let (id, name) = (TableId::new(0xab, 7).unwrap(), "000000000000000000000000000000ab-7.sst");
+        let id = TableId::new(0xab, 7).unwrap();
+        let name = "000000000000000000000000000000ab-7.sst";
         assert_eq!((id.to_string().as_str(), TableId::from_file_name(name)), (name, Some(id)));
         for other in ["", "ab-7.sst", &name.replace('7', "0"), &name.replace("sst", "part")] {
             assert_eq!(TableId::from_file_name(other), None, "{other}");

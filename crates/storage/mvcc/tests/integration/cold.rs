@@ -48,12 +48,15 @@ fn a_miss_is_never_taken_for_an_absent_or_older_row() {
     let Fixture { store, root, .. } = layered();
     drop(store);
     set_perf_stats(PerfStatsLevel::EnableCount);
-    let (mut counters, mut hits, mut misses) = (PerfContext::default(), 0, 0);
+    let mut counters = PerfContext::default();
+    let mut hits = 0;
+    let mut misses = 0;
     // The small caches evict indexes and filters too. With so few open files, most tables start closed.
     for block_cache_bytes in [16 << 10, 256 << 10, 1 << 20, 64 << 20] {
         let options = StoreEnvOptions { block_cache_bytes, max_open_files: 20, ..StoreEnvOptions::default() };
         let store = StoreEnv::new(options).unwrap().open(&root.path().join("live")).unwrap();
-        let (snapshot, batch) = (store.snapshot(), store.batch());
+        let snapshot = store.snapshot();
+        let batch = store.batch();
         for n in (0..KEYS + 20).map(|n| n * 37 % (KEYS + 20)) {
             let version = last_round(n).map(|round| (ts(round), value(content(n, round))));
             let lock = last_round(n).map(|round| content(n, round));
@@ -95,7 +98,8 @@ fn size_estimates_keep_the_tables_open() {
     let db = rocksdb::DB::open_cf(&options, &dir, rocksdb::DB::list_cf(&options, &dir).unwrap()).unwrap();
     // RocksDB opens only 16 tables at the start.
     for table in 0..24 {
-        let (path, mut writer) = (root.path().join("table"), rocksdb::SstFileWriter::create(&options));
+        let path = root.path().join("table");
+        let mut writer = rocksdb::SstFileWriter::create(&options);
         writer.open(&path).unwrap();
         for n in [2 * table, 2 * table + 1] {
             writer.put(DataKey { shard: SHARD, key: name(n), commit_ts: 1 }.encode(), b"\x11x").unwrap();

@@ -20,7 +20,8 @@ fn digest(store: &Arc<GroupStore>, safe_point: u64) -> Digest {
 
 /// Returns the digest, checksum and exported rows. None of them may depend on garbage collection progress.
 fn observable_state(store: &Arc<GroupStore>, safe_point: u64) -> (Digest, RowChecksum, Vec<RawRow>) {
-    let (snapshot, all) = (store.snapshot(), Interval::all());
+    let snapshot = store.snapshot();
+    let all = Interval::all();
     let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
     let copied = snapshot.export(RowKind::Version, SHARD, &all, ts(safe_point), b"", budget).unwrap();
     let checksum = snapshot.checksum(SHARD, &all, ts(safe_point)).unwrap();
@@ -130,7 +131,8 @@ fn pin_change_triggers_a_sweep_only_if_garbage_was_skipped() {
     let fixture = Fixture::new();
     // Keys before `m` always have a safe point. The others have one unless they are pinned.
     let run_sweep = |pinned| {
-        let (stays, moves) = (rule(interval("", Some("m")), 10, false), rule(interval("m", None), 10, pinned));
+        let stays = rule(interval("", Some("m")), 10, false);
+        let moves = rule(interval("m", None), 10, pinned);
         fixture.store.set_gc(GcRules([stays.0, moves.0].concat()));
         fixture.store.flush().unwrap();
         let swept = fixture.store.sweep(usize::MAX).unwrap();
@@ -191,7 +193,8 @@ fn file_with_half_deletions_is_not_marked_for_compaction() {
         fixture.store.flush().unwrap();
         fixture
     };
-    let (both, deletions) = (swept(KEYS), swept(0));
+    let both = swept(KEYS);
+    let deletions = swept(0);
     let deadline = Instant::now() + Duration::from_secs(60);
     while deletions.store.stats().flushed_files == 2 {
         assert!(Instant::now() < deadline, "{:?}", deletions.store.stats());
@@ -279,14 +282,17 @@ proptest! {
     fn gc_does_not_affect_reads_digests_or_exports(
         actions in proptest::collection::vec(an_action(), 1..80), reopen: bool,
     ) {
-        let (mut fixture, reference) = (Fixture::new(), Fixture::new());
+        let mut fixture = Fixture::new();
+        let reference = Fixture::new();
         let mut model: BTreeMap<(u8, u64), Stored> = BTreeMap::new();
-        let (mut now, mut safe_point) = (1u64, 0u64);
+        let mut now = 1u64;
+        let mut safe_point = 0u64;
         for action in actions {
             match action {
                 Action::Put { key: name, tombstone, ttl } => {
                     now += 1;
-                    let (value, expire_at) = (now.to_be_bytes().to_vec().into(), ttl.map(|ttl| ts(now + ttl)));
+                    let value = now.to_be_bytes().to_vec().into();
+                    let expire_at = ttl.map(|ttl| ts(now + ttl));
                     let stored = if tombstone { Stored::Tombstone } else { Stored::Put { value, expire_at } };
                     for store in [&fixture.store, &reference.store] {
                         let mut batch = store.batch();

@@ -80,7 +80,8 @@ fn read_all(dir: &Path) -> Result<(), StoreError> {
 fn flipped_table_byte_is_detected_or_harmless() {
     let root = tempfile::tempdir().unwrap();
     let (dir, tables) = closed_store(root.path());
-    let (mut found, mut tried) = (0, 0);
+    let mut found = 0;
+    let mut tried = 0;
     for table in &tables {
         let good = fs::read(table).unwrap();
         for at in (0..good.len()).step_by(STRIDE) {

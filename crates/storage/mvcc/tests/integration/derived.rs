@@ -58,7 +58,8 @@ fn expected(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, 
 
 /// Counts the live keys. Also returns the bytes of values that the store has read.
 fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
-    let (mut rows, mut bytes) = (0, 0);
+    let mut rows = 0;
+    let mut bytes = 0;
     let mut visit = |_: HeadKey<'_>, version: Option<(_, VersionHead)>, read_bytes| {
         rows += usize::from(version.is_some_and(|(_, head)| head.value_bytes() > 0));
         bytes += read_bytes;
@@ -70,7 +71,8 @@ fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
 
 /// Ingests one version of each key, as a move does.
 pub fn ingest(target: &Fixture, keys: std::ops::Range<u64>, at: u64) {
-    let (source, all) = (Fixture::new(), Interval::all());
+    let source = Fixture::new();
+    let all = Interval::all();
     fill(&source.store, keys.start - 1..keys.end, at, &value("moved"));
     let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
     let rows = source.store.snapshot().export(RowKind::Version, SHARD, &all, ts(0), b"", budget).unwrap().rows;
@@ -85,7 +87,8 @@ pub fn ingest(target: &Fixture, keys: std::ops::Range<u64>, at: u64) {
 #[test]
 fn a_range_is_read_once_however_it_changes() {
     for reverse in [false, true] {
-        let (fixture, pod) = (Fixture::new(), value(vec![7; 4_096]));
+        let fixture = Fixture::new();
+        let pod = value(vec![7; 4_096]);
         fill(&fixture.store, 0..1_000, 1, &pod);
         assert!(count(&fixture, 1, reverse).1 > 4_000_000);
         assert_eq!(count(&fixture, 1, !reverse), (1_000, 0));
@@ -112,17 +115,21 @@ fn the_cache_omits_small_values_and_what_exceeds_its_memory() {
 /// Hazard H68.
 #[test]
 fn heads_agree_with_the_store_through_any_changes() {
-    let (fixture, mut draws, mut safe_point) = (Fixture::new(), 0_u64, 0);
+    let fixture = Fixture::new();
+    let mut draws = 0_u64;
+    let mut safe_point = 0;
     let mut below = |bound: u64| {
         draws += 1;
         xxhash_rust::xxh3::xxh3_64(&draws.to_be_bytes()) % bound
     };
-    let (store, mut older) = (&fixture.store, fixture.store.snapshot());
+    let store = &fixture.store;
+    let mut older = fixture.store.snapshot();
     for now in 10..300 {
         if below(3) == 0 {
             older = store.snapshot();
         }
-        let (from, at) = (1 + below(1_200), (now - below(4)).max(safe_point + 1));
+        let from = 1 + below(1_200);
+        let at = (now - below(4)).max(safe_point + 1);
         let bytes = noise(now, [0, 64, 65, 4_096, 4_096][below(5) as usize]).into();
         let put = Stored::Put { value: bytes, expire_at: (below(4) == 0).then_some(ts(now + 5)) };
         let mut batch = store.batch();
@@ -145,7 +152,9 @@ fn heads_agree_with_the_store_through_any_changes() {
             _ => fill(store, (from..1_800).step_by(37), at, &put),
         }
         for snapshot in [&older, &store.snapshot()] {
-            let (from, at, reverse) = (below(1_500), (now - below(3)).max(safe_point), below(2) == 0);
+            let from = below(1_500);
+            let at = (now - below(3)).max(safe_point);
+            let reverse = below(2) == 0;
             let range = if below(5) == 0 { Interval::all() } else { names(from, from + 1 + below(600)) };
             let limit = 1 + below(700) as usize;
             let [got, expect] = [heads, expected].map(|scan| scan(snapshot, &range, at, reverse, limit));
@@ -156,7 +165,8 @@ fn heads_agree_with_the_store_through_any_changes() {
 
 /// Checks that the list and the scan find exactly the versions above `after`. Returns the rows that the scan read.
 fn scanned_for_changes(fixture: &Fixture, range: &Interval, after: u64) -> usize {
-    let (snapshot, mut found) = (fixture.store.snapshot(), BTreeSet::new());
+    let snapshot = fixture.store.snapshot();
+    let mut found = BTreeSet::new();
     assert!(snapshot.list_recent(SHARD, range, ts(after), &mut |key, at| found.extend([(key, at)])).unwrap());
     let [unlisted, all] = [StoreSnapshot::scan_unlisted, StoreSnapshot::scan_versions].map(|scan| {
         let mut rows = Vec::new();
@@ -175,7 +185,8 @@ fn scanned_for_changes(fixture: &Fixture, range: &Interval, after: u64) -> usize
 /// Hazard H68.
 #[test]
 fn versions_that_are_not_listed_are_scanned() {
-    let (fixture, all) = (Fixture::new(), Interval::all());
+    let fixture = Fixture::new();
+    let all = Interval::all();
     fill(&fixture.store, 0..100, 1, &value("v"));
     fixture.store.flush().unwrap();
     let fixture = fixture.reopen();
@@ -188,7 +199,8 @@ fn versions_that_are_not_listed_are_scanned() {
     assert_eq!([1, 4].map(|after| scanned_for_changes(&fixture, &all, after)), [100, 0]);
     assert!(scanned_for_changes(&fixture, &all, 3) <= 51 && scanned_for_changes(&fixture, &names(0, 200), 1) == 0);
 
-    let (older, mut batch) = (fixture.store.snapshot(), fixture.store.batch());
+    let older = fixture.store.snapshot();
+    let mut batch = fixture.store.batch();
     batch.delete_range(SHARD, &names(150, 400));
     batch.commit().unwrap();
     assert_eq!(scanned_for_changes(&fixture, &all, 1), 0);

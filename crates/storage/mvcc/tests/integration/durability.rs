@@ -107,7 +107,8 @@ fn flush_during_writes_reports_only_durable_state() {
         let _stop = SetOnDrop(&done);
         for round in 0..5 {
             let reported = fixture.store.flush().unwrap();
-            let (crashed, copied) = (fixture.path(&format!("crash-{round}")), fixture.path(&format!("copy-{round}")));
+            let crashed = fixture.path(&format!("crash-{round}"));
+            let copied = fixture.path(&format!("copy-{round}"));
             let contained = fixture.store.checkpoint(&copied).unwrap();
             assert!(contained >= reported, "the checkpoint is not older than the flush before it");
             fixture.env.install(&copied, &crashed).unwrap();
@@ -146,7 +147,8 @@ fn names(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
 #[test]
 fn installing_a_checkpoint_requires_a_closed_store() {
     let Fixture { root, env, store } = Fixture::new();
-    let (live, copy) = (store.dir().to_owned(), root.path().join("copy"));
+    let live = store.dir().to_owned();
+    let copy = root.path().join("copy");
     apply(&store, 1, 0);
     store.checkpoint(&copy).unwrap();
     apply(&store, 2, 0);

@@ -69,7 +69,8 @@ fn load(store: &GroupStore, rows: u64) {
 fn back_up(store: &Arc<GroupStore>) {
     let mut next = Some(Bytes::new());
     while let Some(start) = next.take() {
-        let (rest, mut rows) = (Interval::new(start, End::Unbounded).unwrap(), 0);
+        let rest = Interval::new(start, End::Unbounded).unwrap();
+        let mut rows = 0;
         let mut visit = |key, _| {
             rows += 1;
             next = (rows > 2_000).then_some(key);
@@ -81,14 +82,19 @@ fn back_up(store: &Arc<GroupStore>) {
 
 /// Exports chunks of 256 KiB, each from a new snapshot, and ingests them in tables of 8 MiB.
 fn copy(source: &Arc<GroupStore>, target: &Fixture) {
-    let (all, tables) = (Interval::all(), TableDir::open(target.path("tables")).unwrap());
+    let all = Interval::all();
+    let tables = TableDir::open(target.path("tables")).unwrap();
     let budget = ExportBudget { bytes: 256 << 10, scanned_bytes: 8 * MIB };
-    let (mut cursor, mut done) = (Bytes::new(), false);
+    let mut cursor = Bytes::new();
+    let mut done = false;
     while !done {
-        let (from, mut builder) = (cursor.clone(), TableBuilder::new(SHARD, all.clone()).unwrap());
+        let from = cursor.clone();
+        let mut builder = TableBuilder::new(SHARD, all.clone()).unwrap();
         while !done && builder.file_bytes() < 8 << 20 {
             let chunk = source.snapshot().export(RowKind::Version, SHARD, &all, ts(0), &cursor, budget).unwrap();
-            (builder, cursor, done) = (builder.append(&chunk.rows).unwrap(), chunk.cursor, chunk.done);
+            builder = builder.append(&chunk.rows).unwrap();
+            cursor = chunk.cursor;
+            done = chunk.done;
         }
         let Some((id, summary, content)) = builder.finish().unwrap() else { break };
         tables.append(id, 0, &content).unwrap();
@@ -100,10 +106,13 @@ fn copy(source: &Arc<GroupStore>, target: &Fixture) {
 
 /// The [`READS`] of each phase of a backup and a move, per megabyte.
 fn costs(megabytes: u64) -> [(&'static str, [u64; 3]); 4] {
-    let (source, target, all) = (Fixture::new(), Fixture::new(), Interval::all());
+    let source = Fixture::new();
+    let target = Fixture::new();
+    let all = Interval::all();
     load(&source.store, megabytes * 1_000);
     let checksum = || {
-        let (snapshot, mut scan) = (source.store.snapshot(), ChecksumScan::new(SHARD, &all, ts(0)));
+        let snapshot = source.store.snapshot();
+        let mut scan = ChecksumScan::new(SHARD, &all, ts(0));
         while snapshot.advance_checksum(&mut scan, MIB).unwrap().is_none() {}
     };
     let clean_up = || {
@@ -131,7 +140,8 @@ fn a_backup_and_a_move_cost_the_same_per_row_at_ten_times_the_size() {
 
 /// A store that is past its first sweep. Each value is so large that it has a span of its own.
 fn with_spans(spans: u64) -> Fixture {
-    let (fixture, large) = (Fixture::new(), value(vec![7; 700 << 10]));
+    let fixture = Fixture::new();
+    let large = value(vec![7; 700 << 10]);
     fixture.env.persist_spans();
     (0..spans).for_each(|n| fill(&fixture.store, [n], 1, &large));
     maintain(&fixture.store, rule(Interval::all(), 1, false));
@@ -141,7 +151,8 @@ fn with_spans(spans: u64) -> Fixture {
 
 /// The keys with a version above `after`, and how many rows the search has read.
 fn changes(store: &Arc<GroupStore>, after: u64) -> (Vec<Bytes>, usize) {
-    let (mut keys, mut rows) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut rows = 0;
     let mut visit = |key, _, _, version: Option<Stored>| {
         keys.extend(version.map(|_| key));
         rows += 1;
@@ -216,7 +227,8 @@ fn a_hold_keeps_what_a_digest_in_steps_has_yet_to_read() {
     (1..=3).for_each(|at| put(store, &[("k", at, value("v"))]));
     maintain(store, rule(Interval::all(), 1, false));
     let scopes = [DigestScope { shard: SHARD, interval: Interval::all(), safe_point: ts(1) }];
-    let (snapshot, hold) = (store.snapshot(), store.hold_gc());
+    let snapshot = store.snapshot();
+    let hold = store.hold_gc();
     let before = snapshot.digest(&scopes, &[]).unwrap();
     store.set_gc(rule(Interval::all(), 3, false));
     store.compact().unwrap();

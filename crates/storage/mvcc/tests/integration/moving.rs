@@ -175,7 +175,10 @@ proptest! {
         let budget = ExportBudget { bytes, scanned_bytes: scanned };
         let mut cursors: BTreeMap<RowKind, (Bytes, bool)> =
             [RowKind::Version, RowKind::Record].map(|kind| (kind, (Bytes::new(), false))).into();
-        let (mut next, mut base, mut checksum, mut marks) = (0, None, RowChecksum::default(), CopyMarks::default());
+        let mut next = 0;
+        let mut base = None;
+        let mut checksum = RowChecksum::default();
+        let mut marks = CopyMarks::default();
         for step in 0.. {
             if let Some(writes) = history.get(step) {
                 source.write(writes);
@@ -219,13 +222,16 @@ proptest! {
 /// Hazard H5.
 #[test]
 fn versions_of_one_key_can_span_chunks() {
-    let (source, target) = (Fixture::new(), Fixture::new());
+    let source = Fixture::new();
+    let target = Fixture::new();
     let mut batch = source.store.batch();
     for at in 1..=10_000 {
         batch.put_version(SHARD, &key("hot"), ts(at), &value("x")).unwrap();
     }
     batch.commit().unwrap();
-    let (mut cursor, mut chunks, mut checksum) = (Bytes::new(), 0, RowChecksum::default());
+    let mut cursor = Bytes::new();
+    let mut chunks = 0;
+    let mut checksum = RowChecksum::default();
     loop {
         let chunk = source.store.snapshot().export(
             RowKind::Version,
@@ -238,7 +244,8 @@ fn versions_of_one_key_can_span_chunks() {
         let chunk = chunk.unwrap();
         assert!(chunk.rows.iter().map(RawRow::bytes).sum::<usize>() <= 4_000);
         checksum = import(&target.store, &chunk.rows, true, &Interval::all(), checksum);
-        (cursor, chunks) = (chunk.cursor, chunks + 1);
+        cursor = chunk.cursor;
+        chunks += 1;
         if chunk.done {
             break;
         }
@@ -262,7 +269,8 @@ fn empty_chunk_still_makes_progress() {
     for _ in 0..3 {
         let chunk = export(&cursor);
         assert!(chunk.cursor > cursor && !chunk.done);
-        (cursor, rows) = (chunk.cursor, [rows, chunk.rows].concat());
+        cursor = chunk.cursor;
+        rows = [rows, chunk.rows].concat();
     }
     assert_eq!((rows.len(), export(&cursor).done), (1, true), "no version of the deleted key is exported");
 }
@@ -270,7 +278,8 @@ fn empty_chunk_still_makes_progress() {
 /// Hazard H9.
 #[test]
 fn tombstones_and_expiries_are_copied_to_the_target() {
-    let (source, target) = (Fixture::new(), Fixture::new());
+    let source = Fixture::new();
+    let target = Fixture::new();
     let expiring = Stored::Put { value: "x".into(), expire_at: Some(ts(8)) };
     put(&source.store, &[("deleted", 3, value("x")), ("expires", 4, expiring), ("stays", 5, value("y"))]);
     put(&source.store, &[("deleted", 6, Stored::Tombstone)]);
@@ -385,7 +394,8 @@ fn tracked_rows_in_table_files_share_the_reads_of_their_blocks() {
     }
     batch.commit().unwrap();
     fixture.store.flush().unwrap();
-    let (snapshot, mut counters) = (fixture.store.snapshot(), PerfContext::default());
+    let snapshot = fixture.store.snapshot();
+    let mut counters = PerfContext::default();
     set_perf_stats(PerfStatsLevel::EnableCount);
     counters.reset();
     let chunk = snapshot.export_tracked(SHARD, JOB, 0, &CopyMarks::default(), budget(usize::MAX)).unwrap();

@@ -42,12 +42,14 @@ fn large_blocks_of_unpartitioned_tables_stay_cached() {
     let Fixture { store, root, .. } = Fixture::new();
     let dir = store.dir().to_owned();
     drop(store);
-    let (mut options, mut table) = (rocksdb::Options::default(), rocksdb::BlockBasedOptions::default());
+    let mut options = rocksdb::Options::default();
+    let mut table = rocksdb::BlockBasedOptions::default();
     // One index entry per row.
     table.set_block_size(1);
     options.set_block_based_table_factory(&table);
     options.set_compression_type(rocksdb::DBCompressionType::None);
-    let (path, mut writer) = (root.path().join("table"), rocksdb::SstFileWriter::create(&options));
+    let path = root.path().join("table");
+    let mut writer = rocksdb::SstFileWriter::create(&options);
     writer.open(&path).unwrap();
     for n in 0..KEYS {
         writer.put(DataKey { shard: SHARD, key: key(format!("{n:08}")), commit_ts: 1 }.encode(), b"\x11x").unwrap();

@@ -253,7 +253,8 @@ fn bloom_filter_serves_reads_of_absent_keys() {
     for n in 10_000..11_000u32 {
         assert_eq!(snapshot.newest(SHARD, &key(n.to_be_bytes().to_vec())).unwrap(), None);
     }
-    let (rejected, passed) = (perf.metric(PerfMetric::BloomSstMissCount), perf.metric(PerfMetric::BloomSstHitCount));
+    let rejected = perf.metric(PerfMetric::BloomSstMissCount);
+    let passed = perf.metric(PerfMetric::BloomSstHitCount);
     assert!(rejected > 900, "the filter rejected {rejected} of 1,000 reads and passed {passed}");
 }
 
@@ -296,7 +297,8 @@ fn locks(scan: &mut dyn FnMut(&mut LockVisit<'_>) -> Result<(), StoreError>) -> 
 #[test]
 fn batch_locks_and_records_shadow_committed_ones() {
     let fixture = Fixture::new();
-    let (a, b) = (key("a"), key("b"));
+    let a = key("a");
+    let b = key("b");
     let outcome = RecordKind::Idempotency;
     let mut batch = fixture.store.batch();
     batch.put_lock(SHARD, &a, "first".into());

@@ -63,8 +63,9 @@ fn rows_that_are_read_once_take_an_eighth_of_the_cache_and_a_hot_one_stays() {
 #[test]
 fn rows_that_are_read_again_outgrow_that_eighth_and_stay_while_they_are_overwritten() {
     let options = StoreEnvOptions { block_cache_bytes: 8 << 20, write_buffer_bytes: 4 << 20, ..Default::default() };
-    let (env, root, mut random) =
-        (StoreEnv::new(options).unwrap(), tempfile::tempdir().unwrap(), StdRng::seed_from_u64(1));
+    let env = StoreEnv::new(options).unwrap();
+    let root = tempfile::tempdir().unwrap();
+    let mut random = StdRng::seed_from_u64(1);
     let store = &env.open(&root.path().join("live")).unwrap();
     let misses = [1, 2, 3, 4, 5, 6].map(|round| {
         fill(store, 0..6_250, round, &value(vec![7; 256]));
@@ -81,12 +82,14 @@ fn old_and_new_snapshots_of_two_stores_agree_with_scans_after_every_kind_of_chan
     let env = StoreEnv::new(StoreEnvOptions { in_step: true, ..StoreEnvOptions::default() }).unwrap();
     let root = tempfile::tempdir().unwrap();
     let fixture = Fixture { store: env.open(&root.path().join("live")).unwrap(), env, root };
-    let (store, other) = (&fixture.store, fixture.env.open(&fixture.path("other")).unwrap());
+    let store = &fixture.store;
+    let other = fixture.env.open(&fixture.path("other")).unwrap();
     let mut random = noise(1, 1 << 16).into_iter();
     let mut below = |bound: u64| u64::from(random.next().unwrap()) % bound;
     let mut snapshots = VecDeque::new();
     for now in 10..600 {
-        let (n, at) = (1 + below(6), now - below(8));
+        let n = 1 + below(6);
+        let at = now - below(8);
         let stored = value(noise(now, [0, 8, 8, 3_000][below(4) as usize]));
         match below(40) {
             0 => ingest(&fixture, n..n + 2, now),

@@ -91,7 +91,8 @@ fn a_repeated_scan_reads_only_live_keys_while_a_queue_drains() {
 
 #[test]
 fn scattered_churn_keeps_the_cost_of_a_scan_near_its_rows() {
-    let (fixture, mut random) = (opened(), StdRng::seed_from_u64(1));
+    let fixture = opened();
+    let mut random = StdRng::seed_from_u64(1);
     fill(&fixture.store, (0..20_000).map(|n| n * 50), 1, &Stored::Tombstone);
     cost(&fixture, Kind::Heads, 1, false, usize::MAX);
     for step in 1..400 {
@@ -108,13 +109,16 @@ fn scattered_churn_keeps_the_cost_of_a_scan_near_its_rows() {
 fn live_scans_agree_with_plain_ones_through_any_changes() {
     const KEYS: u64 = 1_500;
     for seed in 0..6 {
-        let (fixture, mut random) = (opened(), StdRng::seed_from_u64(seed));
-        let (store, mut now) = (&fixture.store, SECOND);
+        let fixture = opened();
+        let mut random = StdRng::seed_from_u64(seed);
+        let store = &fixture.store;
+        let mut now = SECOND;
         // Each snapshot with the timestamp up to which it is resolved.
         let mut snapshots = vec![(store.snapshot(), now)];
         for step in 0..150 {
             now += random.random_range(1..[5, SECOND, 4 * SECOND][seed as usize % 3]);
-            let (first, count) = (random.random_range(1..KEYS), [1, 3, 40, 700][random.random_range(0..4)]);
+            let first = random.random_range(1..KEYS);
+            let count = [1, 3, 40, 700][random.random_range(0..4)];
             let keys: Vec<_> = (first..first + count).step_by(random.random_range(1..3)).collect();
             match random.random_range(0..20) {
                 0..8 => fill(store, keys, now, &Stored::Tombstone),
@@ -144,20 +148,24 @@ fn live_scans_agree_with_plain_ones_through_any_changes() {
                 let at = resolved.saturating_sub([0, 0, 3, 2 * SECOND, 20 * SECOND][random.random_range(0..5)]);
                 let start = random.random_range(0..KEYS);
                 let range = if random.random() { Interval::all() } else { names(start, start + 400) };
-                let (reverse, limit) = (random.random(), [1, 10, usize::MAX][random.random_range(0..3)]);
+                let reverse = random.random();
+                let limit = [1, 10, usize::MAX][random.random_range(0..3)];
                 let kind = if random.random() { Kind::Values } else { Kind::Heads };
                 let [found, expected] =
                     [kind, Kind::Plain].map(|kind| scan(snapshot, kind, &range, at, reverse, limit));
                 assert_eq!(found, expected, "seed {seed}, step {step}, {kind:?}");
             }
             // Apply also sees the earlier writes of its batch, which is then dropped.
-            let (mut batch, dead_by) = (store.batch(), now.saturating_sub(random.random_range(0..2 * SECOND)));
+            let mut batch = store.batch();
+            let dead_by = now.saturating_sub(random.random_range(0..2 * SECOND));
             for version in [value("own"), Stored::Tombstone] {
                 let at = ts(random.random_range(dead_by / 2..now + 9));
                 batch.put_version(SHARD, &key(name(random.random_range(0..2 * KEYS))), at, &version).unwrap();
             }
-            let (all, limit) = (Interval::all(), [5, usize::MAX][step % 2]);
-            let (mut found, mut expected) = (Rows::new(), Rows::new());
+            let all = Interval::all();
+            let limit = [5, usize::MAX][step % 2];
+            let mut found = Rows::new();
+            let mut expected = Rows::new();
             let mut visit = |key, at, version| keep(&mut found, key, Some((at, version)), dead_by, limit);
             batch.scan_live(SHARD, &all, ts(dead_by), &mut visit).unwrap();
             let mut visit = |key, at, version| keep(&mut expected, key, Some((at, version)), dead_by, limit);
@@ -169,7 +177,9 @@ fn live_scans_agree_with_plain_ones_through_any_changes() {
 
 #[test]
 fn each_snapshot_has_its_locks_whether_or_not_the_store_lists_them() {
-    let (mut fixture, mut random, mut held) = (Fixture::new(), StdRng::seed_from_u64(1), BTreeSet::new());
+    let mut fixture = Fixture::new();
+    let mut random = StdRng::seed_from_u64(1);
+    let mut held = BTreeSet::new();
     let mut snapshots = Vec::new();
     for step in 0..200 {
         if step == 100 {

@@ -19,9 +19,11 @@ fn sizes_are_the_same_before_and_after_a_flush() {
         let sizes = store.size_estimator().unwrap();
         for (part, rows) in [(Interval::all(), 10_000), (interval("2", Some("3")), 1_000), (interval("7", None), 3_000)]
         {
-            let (bytes, expected) = (sizes.bytes(SHARD, &part), versions * rows * 500);
+            let bytes = sizes.bytes(SHARD, &part);
+            let expected = versions * rows * 500;
             assert!(bytes.abs_diff(expected) <= expected / 10, "{part}: {bytes}, not {expected}");
-            let (bytes, expected) = (store.unflushed_bytes(SHARD, &part).unwrap(), unflushed * rows * 500);
+            let bytes = store.unflushed_bytes(SHARD, &part).unwrap();
+            let expected = unflushed * rows * 500;
             assert!(bytes.abs_diff(expected) <= expected / 10, "{part}: {bytes} unflushed, not {expected}");
         }
         assert_eq!(sizes.bytes(SHARD, &interval("a", None)), 0);

@@ -22,7 +22,8 @@ fn persistent() -> Fixture {
 fn changes(snapshot: &StoreSnapshot, range: &Interval, after: u64) -> Vec<(Bytes, Timestamp)> {
     let mut found: Vec<(Bytes, Timestamp)> = Vec::new();
     loop {
-        let (last, page_end) = (found.last().cloned(), found.len() + 7);
+        let last = found.last().cloned();
+        let page_end = found.len() + 7;
         let mut visit = |key, at, _, version: Option<Stored>| {
             found.extend(version.map(|_| (key, at)));
             if found.len() < page_end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -70,7 +71,8 @@ fn bytes_read(work: impl FnOnce()) -> u64 {
 }
 
 fn assert_cost_follows_the_change(mib: u64, stride: u64) {
-    let (mut fixture, keys) = (persistent(), mib * 256);
+    let mut fixture = persistent();
+    let keys = mib * 256;
     for first in (0..keys).step_by(256) {
         fill(&fixture.store, (first..first + 256).map(|n| n * stride % keys), 1, &value(vec![7; 4_096]));
     }
@@ -138,7 +140,8 @@ fn a_flush_waits_only_while_it_would_write_and_free_little() {
 /// Closes the store, lets `access` use its database as release 0.5 would, and opens it again.
 fn as_older_release(fixture: Fixture, access: impl FnOnce(&rocksdb::DB)) -> Fixture {
     let Fixture { store, env, root } = fixture;
-    let (dir, options) = (store.dir().to_owned(), rocksdb::Options::default());
+    let dir = store.dir().to_owned();
+    let options = rocksdb::Options::default();
     store.flush().unwrap();
     drop(store);
     access(&rocksdb::DB::open_cf(&options, &dir, rocksdb::DB::list_cf(&options, &dir).unwrap()).unwrap());
@@ -201,7 +204,8 @@ fn a_write_behind_a_sweep_is_found() {
 fn a_snapshot_keeps_the_changes_of_a_range_that_has_moved_away() {
     let Fixture { store, .. } = &Fixture::new();
     fill(store, 0..10, 2, &value("v"));
-    let (snapshot, mut batch) = (store.snapshot(), store.batch());
+    let snapshot = store.snapshot();
+    let mut batch = store.batch();
     batch.delete_range(SHARD, &Interval::all());
     batch.commit().unwrap();
     sweep(store, 1);
@@ -215,7 +219,8 @@ fn ingest_table(fixture: &Fixture, (keys, at): &(Range<u64>, u64)) {
 
 /// Replaces the store with a checkpoint of itself, as a Raft snapshot does.
 fn reinstall(fixture: Fixture) -> Fixture {
-    let (checkpoint, live) = (fixture.path("checkpoint"), fixture.path("live"));
+    let checkpoint = fixture.path("checkpoint");
+    let live = fixture.path("live");
     let Fixture { store, env, root } = fixture;
     store.checkpoint(&checkpoint).unwrap();
     drop(store);
@@ -230,12 +235,15 @@ fn check_against_the_full_walk(seed: u64) {
         draws += 1;
         xxhash_rust::xxh3::xxh3_64_with_seed(&draws.to_be_bytes(), seed) % bound
     };
-    let (mut fixture, mut safe_point, mut logged_tables) = (persistent(), 0, Vec::new());
+    let mut fixture = persistent();
+    let mut safe_point = 0;
+    let mut logged_tables = Vec::new();
     fill(&fixture.store, 0..KEYS, 1, &value(vec![7; 60_000]));
     fixture.store.flush().unwrap();
     for now in 20..170 {
         // Locks resolve, and moves and adoptions copy, below the timestamps that the store already has.
-        let (from, at) = (1 + below(KEYS), now - below(2) * below(15));
+        let from = 1 + below(KEYS);
+        let at = now - below(2) * below(15);
         match below(32) {
             0 => fixture = as_older_release(fixture, |db| apply_without_spans(db, from, now)),
             kind @ 1..4 => {

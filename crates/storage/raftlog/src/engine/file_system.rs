@@ -182,7 +182,8 @@ impl CheckedFile {
         let [end, synced_end] = [found.bytes; 2].map(AtomicUsize::new);
         all.written.lock().insert(path.to_owned(), found);
         let is_rewrite = path.extension().is_some_and(|kind| kind == "rewrite");
-        let (written, read_failed) = (Arc::clone(&all.written), Arc::clone(&all.read_failed));
+        let written = Arc::clone(&all.written);
+        let read_failed = Arc::clone(&all.read_failed);
         Ok(Self { file: Arc::new(file), is_rewrite, path: path.to_owned(), written, end, synced_end, read_failed })
     }
 

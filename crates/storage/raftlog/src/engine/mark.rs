@@ -148,7 +148,8 @@ fn position(kind: Kind, number: u64) -> usize {
 
 fn slot(kind: Kind, record: MarkRecord) -> [u8; SLOT_LEN] {
     let mut slot = [0; SLOT_LEN];
-    (slot[0], slot[1]) = (FORMAT, kind as u8);
+    slot[0] = FORMAT;
+    slot[1] = kind as u8;
     slot[8..16].copy_from_slice(&record.number.to_le_bytes());
     slot[16..24].copy_from_slice(&record.values[0].to_le_bytes());
     slot[24..32].copy_from_slice(&record.values[1].to_le_bytes());

@@ -95,7 +95,8 @@ impl LogEngine for MemoryLog {
     fn read(&self, group: GroupId, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         let groups = self.0.groups.lock();
         let stored = groups.get(&group).into_iter().flat_map(|stored| stored.entries.range(range.clone()));
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for (_, record) in stored {
             let corrupt = |error| LogError::corrupt(Place::group(group), error);
             let entry = entry_from_record(record.clone()).map_err(corrupt)?;

@@ -39,7 +39,8 @@ pub fn copy(old: &dyn LogEngine, dir: &Path, options: &LogOptions) -> Result<(),
 }
 
 fn copy_groups(old: &dyn LogEngine, new: &dyn LogEngine) -> Result<(), LogError> {
-    let (mut changes, mut bytes) = (Vec::new(), 0);
+    let mut changes = Vec::new();
+    let mut bytes = 0;
     for group in old.groups()? {
         let state = old.recover(group)?;
         let end = state.window.last.filter(|_| !state.window.is_empty()).map_or(0, |last| last.index + 1);
@@ -86,7 +87,8 @@ pub fn is_staged(dir: &Path) -> Result<bool, LogError> {
 
 /// Completes a committed rewrite, or removes the remains of any other. It can be repeated after a crash at any point.
 pub fn finish(dir: &Path) -> Result<(), LogError> {
-    let (complete, moving) = (dir.join(COMPLETE), dir.join(MOVING));
+    let complete = dir.join(COMPLETE);
+    let moving = dir.join(MOVING);
     let steps = || {
         remove_tree(&dir.join(PARTIAL))?;
         if dir.join(mark::NAME).try_exists()? {

@@ -146,7 +146,8 @@ fn fits_compression(entries: &[u8], is_compressed: bool) -> bool {
 /// plausible.
 fn extent(bytes: &[u8]) -> Option<(usize, usize)> {
     let header = be_u64(bytes)?;
-    let (compression, len) = (header & 0xff, usize::try_from(header >> 8).ok()?);
+    let compression = header & 0xff;
+    let len = usize::try_from(header >> 8).ok()?;
     let items = usize::try_from(be_u64(&bytes[8..])?).ok()?;
     let plausible = compression <= 1 && items >= BATCH_HEADER_LEN && items < len && len <= bytes.len();
     plausible.then_some((items, len))

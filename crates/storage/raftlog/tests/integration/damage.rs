@@ -145,7 +145,8 @@ async fn flipped_byte_error_names_file_and_offset() {
 async fn truncated_file_is_rejected_if_data_is_missing() {
     let options = LogOptions { reclaim_bytes: 1 << 20, file_bytes: 4 << 10, ..small() };
     let (dir, after) = history(&options, 16).await;
-    let (mut refused, mut intact) = (0, 0);
+    let mut refused = 0;
+    let mut intact = 0;
     for (file, bytes) in log_files(dir.path(), &[".raftlog"]) {
         for len in (1..bytes as usize).step_by(1 + bytes as usize / 25) {
             match damage(dir.path(), &options, &after, &file, |bytes| bytes.truncate(len)).await {
@@ -179,7 +180,8 @@ async fn damaged_rewrite_file_is_rejected_if_data_is_missing() {
     let options = small();
     let dir = tempfile::tempdir().unwrap();
     let node = open(dir.path(), &options).unwrap();
-    let (mut idle, mut busy) = (node.group(GroupId(1)), node.group(GroupId(2)));
+    let mut idle = node.group(GroupId(1));
+    let mut busy = node.group(GroupId(2));
     idle.save_vote(&vote(9, 1)).await.unwrap();
     append(&mut idle, entries(1, 0..40)).await;
     let rewritten = || log_files(dir.path(), &[".rewrite"]).pop();
@@ -199,7 +201,8 @@ async fn damaged_rewrite_file_is_rejected_if_data_is_missing() {
         vec![contents(&node).await.unwrap()]
     };
     let (file, bytes) = rewritten().unwrap();
-    let (mut refused, mut intact) = (0, 0);
+    let mut refused = 0;
+    let mut intact = 0;
     for at in (0..bytes as usize).step_by(1 + bytes as usize / 60) {
         for flip in [false, true] {
             let corrupt = |content: &mut Vec<u8>| if flip { content[at] ^= 0x20 } else { content.truncate(at) };

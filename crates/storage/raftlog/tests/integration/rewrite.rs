@@ -56,7 +56,8 @@ async fn a_rewrite_removes_damage_once_its_entries_are_purged() {
 /// The old log has all entries, and the copy only the later ones.
 #[tokio::test]
 async fn a_start_chooses_the_copy_exactly_if_the_old_mark_is_gone() {
-    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let old = tempfile::tempdir().unwrap();
+    let new = tempfile::tempdir().unwrap();
     let node = filled(new.path()).await;
     copy_dir(new.path(), old.path());
     node.group(GroupId(1)).purge(log_id(1, 199)).await.unwrap();
@@ -65,7 +66,8 @@ async fn a_start_chooses_the_copy_exactly_if_the_old_mark_is_gone() {
     node.close().unwrap();
     for (stage, is_committed) in [("partial", false), ("complete", false), ("moving", false), ("complete", true)] {
         let dir = tempfile::tempdir().unwrap();
-        let (log, copy) = (dir.path().join("log"), dir.path().join(format!("log/rewrite.{stage}")));
+        let log = dir.path().join("log");
+        let copy = dir.path().join(format!("log/rewrite.{stage}"));
         copy_dir(old.path(), dir.path());
         copy_dir(&new.path().join("log"), &copy);
         if is_committed {
@@ -80,7 +82,9 @@ async fn a_start_chooses_the_copy_exactly_if_the_old_mark_is_gone() {
 #[tokio::test]
 async fn a_log_creates_no_file_in_a_directory_that_has_taken_its_path() {
     let dir = tempfile::tempdir().unwrap();
-    let (node, log, away) = (filled(dir.path()).await, dir.path().join("log"), dir.path().join("away"));
+    let node = filled(dir.path()).await;
+    let log = dir.path().join("log");
+    let away = dir.path().join("away");
     fs::rename(&log, &away).unwrap();
     fs::create_dir(&log).unwrap();
     assert!(node.check_directory().is_err() && node.rewrite().is_err());

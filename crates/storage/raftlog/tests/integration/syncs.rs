@@ -12,7 +12,8 @@ use crate::support::*;
 #[tokio::main(flavor = "current_thread")]
 async fn reclaim(dir: &Path) {
     let node = open(dir, &small()).unwrap();
-    let (mut idle, mut busy) = (node.group(GroupId(1)), node.group(GroupId(2)));
+    let mut idle = node.group(GroupId(1));
+    let mut busy = node.group(GroupId(2));
     append(&mut idle, (0..3).map(|index| entry(1, index, 130 << 10)).collect()).await;
     let mut next = 0;
     while dir.join("log/0000000000000001.raftlog").exists() {
@@ -47,7 +48,8 @@ fn each_deletion_is_synced_before_the_next() {
 
 #[test]
 fn opening_syncs_the_newest_files_and_the_directory() {
-    let (dir, options) = (tempfile::tempdir().unwrap(), small());
+    let dir = tempfile::tempdir().unwrap();
+    let options = small();
     open(dir.path(), &options).unwrap().close().unwrap();
     // Closing would sync too.
     let reopen = |dir: &Path| std::mem::forget(open(dir, &options).unwrap());

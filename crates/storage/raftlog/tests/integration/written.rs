@@ -22,7 +22,8 @@ fn newest(node: &NodeLog, kind: &str) -> LogFile {
 
 #[tokio::test]
 async fn damage_up_to_the_last_written_byte_is_found() {
-    let (dir, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let crashed = tempfile::tempdir().unwrap();
     let options = small();
     let node = open(dir.path(), &options).unwrap();
     append(&mut node.group(GroupId(1)), entries(1, 0..3)).await;
@@ -54,7 +55,8 @@ async fn damage_up_to_the_last_written_byte_is_found() {
 async fn a_torn_file_header_neither_looks_like_damage_nor_hides_it() {
     let format_1 = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5\0\0\0\0\0\0\0\x01";
     for (start, version) in [(&[][..], 2), (&[0; 4096], 2), (&format_1[..20], 2), (format_1, 1)] {
-        let (dir, options) = (tempfile::tempdir().unwrap(), small());
+        let dir = tempfile::tempdir().unwrap();
+        let options = small();
         open(dir.path(), &options).unwrap().close().unwrap();
         for kind in ["raftlog", "rewrite"] {
             fs::write(dir.path().join(format!("log/0000000000000002.{kind}")), start).unwrap();
@@ -79,10 +81,13 @@ async fn a_torn_file_header_neither_looks_like_damage_nor_hides_it() {
 
 #[tokio::test]
 async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
-    let (dir, options) = (tempfile::tempdir().unwrap(), small());
+    let dir = tempfile::tempdir().unwrap();
+    let options = small();
     let node = open(dir.path(), &options).unwrap();
     node.group(GroupId(2)).save_vote(&vote(1, 1)).await.unwrap();
-    let (first, mut log, mut index) = (newest(&node, "raftlog"), node.group(GroupId(1)), 0);
+    let first = newest(&node, "raftlog");
+    let mut log = node.group(GroupId(1));
+    let mut index = 0;
     while first.path.exists() {
         append(&mut log, vec![entry(1, index, 1_000)]).await;
         log.purge(log_id(1, index)).await.unwrap();
@@ -110,7 +115,8 @@ async fn reclaiming_space_neither_looks_like_damage_nor_hides_it() {
 #[tokio::test]
 async fn a_read_that_meets_a_wrong_compression_flag_reports_damage() {
     for bytes in [64, 20_000] {
-        let (dir, options) = (tempfile::tempdir().unwrap(), small());
+        let dir = tempfile::tempdir().unwrap();
+        let options = small();
         let node = open(dir.path(), &options).unwrap();
         let file = newest(&node, "raftlog");
         append(&mut node.group(GroupId(1)), vec![entry(1, 0, bytes)]).await;

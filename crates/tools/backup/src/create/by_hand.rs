@@ -83,7 +83,8 @@ impl Runner {
 
     /// The newest backup in the series of `options`.
     async fn previous(&self, options: &CreateOptions) -> Result<Option<(BackupJob, Holds)>> {
-        let (holds, catalog) = (self.cluster.holds().await?, self.repository.catalog().await?);
+        let holds = self.cluster.holds().await?;
+        let catalog = self.repository.catalog().await?;
         let newest = catalog.newest(&self.draft(&catalog, options, holds.now).await?);
         Ok(newest.map(|newest| (newest.job.clone(), holds)))
     }

@@ -69,7 +69,8 @@ impl Runner {
         let is_stopped = self.check_not_standby().await?;
         self.check_token_backup(options).await?;
         // In this order, a backup that completes meanwhile does not seem to have left no hold.
-        let (holds, catalog) = (self.cluster.holds().await?, self.repository.catalog().await?);
+        let holds = self.cluster.holds().await?;
+        let catalog = self.repository.catalog().await?;
         let now = self.cluster.now().await?;
         let at = options.at.unwrap_or(now);
         if at > now {
@@ -90,9 +91,11 @@ impl Runner {
         // recipients can read them.
         job.tokens |= parent.is_some_and(|parent| parent.tokens);
         // A cluster whose writes are stopped chooses no snapshot, not even for a hold.
-        let (id, from) = (job.id.clone(), parent.map(|parent| parent.at).or(options.at).or(is_stopped.then_some(now)));
+        let id = job.id.clone();
+        let from = parent.map(|parent| parent.at).or(options.at).or(is_stopped.then_some(now));
         let held = self.set_hold(&job, from).await?;
-        (job.at, job.parent) = (if parent.is_some() { at } else { held }, parent.map(|parent| parent.id.clone()));
+        job.at = if parent.is_some() { at } else { held };
+        job.parent = parent.map(|parent| parent.id.clone());
         if let Err(error) = self.begin(job, parent).await {
             // If this fails too, the short lease ends the hold.
             let _ = self.cluster.release_hold(&id.hold()).await;
@@ -105,7 +108,8 @@ impl Runner {
     /// The full backup that this runner would take at `now`, without its spans.
     pub(crate) async fn draft(&self, catalog: &Catalog, options: &CreateOptions, now: Timestamp) -> Result<BackupJob> {
         let mut job = plan::draft(catalog, Id::new(now, rand::random()), self.cluster.history().await?, now, options);
-        (job.recipients, job.tokens) = (self.recipients.names(), self.with_tokens);
+        job.recipients = self.recipients.names();
+        job.tokens = self.with_tokens;
         job.every_ms = self.every.filter(|_| job.history.is_some()).map(|period| period.as_millis() as u64);
         job.precedes_stop = self.precedes_stop && job.history.is_some();
         if job.range != Interval::all() && hides_keys(&job) {
@@ -308,7 +312,8 @@ impl Runner {
     async fn write_manifest(&self, manifest: &Manifest) -> Result<Summary> {
         let id = &manifest.job.id;
         self.repository.check_present(id, &part_files(manifest).collect::<Vec<_>>()).await?;
-        let (path, mut file) = (Manifest::path(id), manifest.encode());
+        let path = Manifest::path(id);
+        let mut file = manifest.encode();
         if !self.repository.put_new(&path, vec![file.clone()]).await? {
             // Another run wrote it, perhaps with other settings.
             file = self.repository.get(&path, None).await?;

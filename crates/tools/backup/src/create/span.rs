@@ -25,7 +25,8 @@ impl Runner {
         read: Read,
         stored: &BTreeMap<Path, u64>,
     ) -> Result<Vec<PartEntry>> {
-        let (mut entries, mut next) = (Vec::new(), Some(Position { backup: id.clone(), span, number: 0, after: None }));
+        let mut entries = Vec::new();
+        let mut next = Some(Position { backup: id.clone(), span, number: 0, after: None });
         while let Some(mut position) = next {
             if !stored.contains_key(&position.path()) {
                 let Some(taken) = self.write_parts(position, read.clone(), &mut entries).await? else { break };

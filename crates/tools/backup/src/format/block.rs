@@ -121,14 +121,17 @@ impl Block {
         zstd::Decoder::with_buffer(frame)
             .and_then(|decoder| decoder.take(limit).read_to_end(&mut raw))
             .map_err(|error| format!("a block cannot be decompressed: {error}"))?;
-        let (raw_bytes, mut raw, mut rows) = (raw.len(), Bytes::from(raw), Vec::new());
+        let raw_bytes = raw.len();
+        let mut raw = Bytes::from(raw);
+        let mut rows = Vec::new();
         while !raw.is_empty() {
             let StoredRow { key, commit_ts, value, expire_at } =
                 StoredRow::decode_length_delimited(&mut raw).map_err(|error| format!("a row is malformed: {error}"))?;
             if key.is_empty() || !self.keys.contains(&key) {
                 return Err("a key is outside the bounds of its block".to_owned());
             }
-            let (commit_ts, expire_at) = (Timestamp::from_raw(commit_ts), expire_at.map(Timestamp::from_raw));
+            let commit_ts = Timestamp::from_raw(commit_ts);
+            let expire_at = expire_at.map(Timestamp::from_raw);
             rows.push(Row { key, commit_ts, value, expire_at });
         }
         match (raw_bytes, rows.len()) == (self.raw_bytes as usize, self.rows as usize) {

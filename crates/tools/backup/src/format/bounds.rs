@@ -79,7 +79,9 @@ impl BackupJob {
     pub(crate) fn stored(&self) -> Self {
         let mut job = self.clone();
         if let Some(bounds) = &mut job.bounds {
-            (bounds.is_open, job.range, job.splits) = (false, Interval::all(), Vec::new());
+            bounds.is_open = false;
+            job.range = Interval::all();
+            job.splits = Vec::new();
             for one in &mut job.keyspaces {
                 one.prefix = if one.prefix.is_empty() { Bytes::new() } else { HIDDEN_PREFIX };
                 one.splits.clear();
@@ -108,9 +110,12 @@ impl BackupJob {
         let Some(keys) = decrypt(&bounds.file).filter(|keys| keys.keyspaces.len() == self.keyspaces.len()) else {
             return;
         };
-        (bounds.is_open, self.range, self.splits) = (true, keys.range, keys.splits);
+        bounds.is_open = true;
+        self.range = keys.range;
+        self.splits = keys.splits;
         for (one, KeyspaceKeys(prefix, splits)) in self.keyspaces.iter_mut().zip(keys.keyspaces) {
-            (one.prefix, one.splits) = (prefix, splits);
+            one.prefix = prefix;
+            one.splits = splits;
         }
     }
 }
@@ -130,7 +135,9 @@ impl RestoreJob {
 
     pub(crate) fn open_bounds(&mut self, identities: &Identities) {
         if let Some(Ok(RestoreKeys(range, target))) = self.bounds.as_ref().map(|bounds| bounds.file.open(identities)) {
-            (self.range, self.target, self.bounds) = (range, target, None);
+            self.range = range;
+            self.target = target;
+            self.bounds = None;
         }
     }
 }

@@ -129,7 +129,8 @@ impl Identities {
     }
 
     pub(crate) fn decrypt(&self, encrypted: &[u8]) -> Result<Vec<u8>, String> {
-        let (identities, mut plain) = (self.0.values().map(|key| key as &dyn age::Identity), Vec::new());
+        let identities = self.0.values().map(|key| key as &dyn age::Identity);
+        let mut plain = Vec::new();
         age::Decryptor::new_buffered(encrypted)
             .and_then(|decryptor| decryptor.decrypt(identities))
             .map_err(io::Error::other)

@@ -178,7 +178,8 @@ impl PartWriter {
         self.last = Some(Cursor { key: row.key.clone(), commit_ts: row.commit_ts });
         self.open.rows += 1;
         if let Some((key, value)) = &mut self.longest {
-            (*key, *value) = ((*key).max(row.key.len() as u32), (*value).max((row.size() - row.key.len()) as u32));
+            *key = (*key).max(row.key.len() as u32);
+            *value = (*value).max((row.size() - row.key.len()) as u32);
         }
         row.encode(&mut self.open.raw);
         if self.open.raw.len() < self.sizes.block_bytes {

@@ -135,7 +135,8 @@ fn a_served_keyspace_has_its_golden_bytes() {
 
 #[test]
 fn the_golden_encrypted_backup_decrypts() {
-    let (file, mut identities) = (&include_bytes!("golden/part-encrypted-1")[..], crate::Identities::default());
+    let file = &include_bytes!("golden/part-encrypted-1")[..];
+    let mut identities = crate::Identities::default();
     identities.add(include_str!("golden/identity")).unwrap();
     let Part { index, entry, .. } = Part::decode(file.into(), &identities).unwrap();
     let rows = index.blocks[0].decode(&file[entry.index_bytes as usize..], &identities).unwrap();

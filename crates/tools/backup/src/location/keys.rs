@@ -47,7 +47,8 @@ impl fmt::Debug for KeyFile {
 
 /// Returns the keys of one profile. Errors never repeat the text.
 pub fn parse(text: &str, profile: &str) -> io::Result<AwsCredential> {
-    let (mut section, mut values) = (None, BTreeMap::new());
+    let mut section = None;
+    let mut values = BTreeMap::new();
     for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
         if let Some(rest) = line.strip_prefix('[') {
             section = rest.split_once(']').map(|(name, _)| name.trim());
@@ -57,7 +58,8 @@ pub fn parse(text: &str, profile: &str) -> io::Result<AwsCredential> {
     }
     let get = |name: &str| values.get(name).filter(|value| !value.is_empty()).map(|value| (*value).to_owned());
     let need = |name: &str| get(name).ok_or_else(|| io::Error::other(format!("it has no {name} under [{profile}]")));
-    let (key_id, token) = (need("aws_access_key_id")?, get("aws_session_token"));
+    let key_id = need("aws_access_key_id")?;
+    let token = get("aws_session_token");
     if !token.iter().chain([&key_id]).flat_map(|header| header.bytes()).all(|byte| byte.is_ascii_graphic()) {
         return Err(io::Error::other("the key id and the session token must be printable ASCII without spaces"));
     }

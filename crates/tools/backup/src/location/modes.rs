@@ -65,7 +65,8 @@ mod tests {
     #[tokio::test]
     async fn a_new_repository_is_for_its_owner_even_in_a_mount_point() {
         let dir = tempfile::tempdir().unwrap();
-        let (new, mounted) = (dir.path().join("new"), dir.path().join("mounted"));
+        let new = dir.path().join("new");
+        let mounted = dir.path().join("mounted");
         fs::create_dir_all(mounted.join("lost+found")).unwrap();
         set_mode(&mounted, 0o755);
         assert!(!open(&new, Access::Create).await && !open(&mounted, Access::Create).await);

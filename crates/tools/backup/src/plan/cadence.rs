@@ -60,14 +60,16 @@ impl Poll {
         }
         // Expect the next backup to take about as long as this one. If this one was already complete when it became
         // due, `took_ms` may be far too high, so start polling earlier next time.
-        let (now_ms, took_ms) = (unix_ms(now), unix_ms(now).saturating_sub(unix_ms(newest)));
+        let now_ms = unix_ms(now);
+        let took_ms = unix_ms(now).saturating_sub(unix_ms(newest));
         let was_awaited = self.due_ms.is_some_and(|due_ms| now_ms >= due_ms + MIN_PAUSE_MS);
         let lead_ms = if was_awaited { took_ms / 8 } else { took_ms / 2 };
         self.due_ms = Some(now_ms + if period.is_known { period.ms.saturating_sub(lead_ms) } else { 0 });
     }
 
     pub fn pause(&self, now: Timestamp) -> Duration {
-        let (now_ms, due_ms) = (unix_ms(now), self.due_ms.unwrap_or(0));
+        let now_ms = unix_ms(now);
+        let due_ms = self.due_ms.unwrap_or(0);
         let ms = if now_ms < due_ms { due_ms - now_ms } else { ((now_ms - due_ms) / 2).max(MIN_PAUSE_MS) };
         Duration::from_millis(ms.min(MAX_PAUSE_MS))
     }
@@ -108,7 +110,10 @@ mod tests {
 
     /// Follows 20 backups, and then none. Returns the times of the polls, and how late each backup was found.
     fn follow(period_ms: u64, takes_ms: u64) -> (Vec<u64>, Vec<u64>) {
-        let (mut poll, mut now, mut polls, mut late) = (Poll::default(), period_ms * 7 / 4 + takes_ms, vec![], vec![]);
+        let mut poll = Poll::default();
+        let mut now = period_ms * 7 / 4 + takes_ms;
+        let mut polls = vec![];
+        let mut late = vec![];
         while now < 30 * period_ms + 600_000 {
             let newest = ((now - takes_ms) / period_ms).min(20) * period_ms;
             late.extend((poll.newest != at(newest)).then_some(now - newest - takes_ms));

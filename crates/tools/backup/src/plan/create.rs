@@ -13,7 +13,8 @@ const MAX_SPANS: usize = 64;
 
 /// A full backup of the present, without its spans. It identifies the series of `options`.
 pub fn draft(catalog: &Catalog, id: Id, of: ClusterHistory, now: Timestamp, options: &CreateOptions) -> BackupJob {
-    let (cluster, range) = (of.cluster.to_string(), options.range.clone());
+    let cluster = of.cluster.to_string();
+    let range = options.range.clone();
     let known = catalog.backups().filter_map(|backup| backup.job.history.as_ref()).find(|known| known.of == of);
     let since = known.map_or(now, |known| known.since);
     // A bounded range has one series, whether or not the operator names `default`.

@@ -54,7 +54,8 @@ mod tests {
             (s3("InternalError"), 7_200, 12),
         ] {
             let [cost, hour] = [cost_s, 3_600].map(Duration::from_secs);
-            let (mut failures, status) = (Failures::default(), Status::default());
+            let mut failures = Failures::default();
+            let status = Status::default();
             assert!(!failures.record(&error, &status, cost, hour), "the first step");
             assert!(failures.record(&error, &Status { is_lost: true, ..Status::default() }, cost, hour));
             failures.clear();

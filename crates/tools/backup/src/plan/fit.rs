@@ -40,8 +40,8 @@ pub struct Quota {
 impl Fit {
     /// Whether [`Fit::check`] might refuse a row of `piece`, based only on the sizes in the backup's indexes.
     pub fn may_refuse(&self, job: &RestoreJob, piece: &Piece, extent: Extent) -> bool {
-        let (key_growth, value_growth) =
-            (job.target.start().len() as u64, piece.served.as_ref().map_or(0, |_| REVISION_BYTES));
+        let key_growth = job.target.start().len() as u64;
+        let value_growth = piece.served.as_ref().map_or(0, |_| REVISION_BYTES);
         let bytes = extent.bytes + extent.rows * (ROW_BYTES + key_growth + value_growth);
         let mut quotas = self.quotas_of(piece, |keys| keys.overlaps(&piece.target));
         self.exceeded(extent.key_bytes + key_growth, extent.value_bytes + value_growth).is_some()
@@ -56,7 +56,8 @@ impl Fit {
         if value.is_none() && piece.mode != Mode::Changes {
             return Ok(());
         }
-        let (key_bytes, value_bytes) = (row.key.len() as u64, value.map_or(0, |value| value.len() as u64));
+        let key_bytes = row.key.len() as u64;
+        let value_bytes = value.map_or(0, |value| value.len() as u64);
         if let Some((setting, needed, limit)) = self.exceeded(key_bytes, value_bytes) {
             let (key, cut) = row.key.split_at(row.key.len().min(SHOWN_BYTES));
             let may_be_forwarded = setting == "key_bytes" && piece.mode == Mode::Restore && piece.stored_in.is_none();

@@ -55,7 +55,9 @@ fn choices(catalog: &Catalog, lines: &[Line<'_>]) -> String {
     let choice = |Line { newest: Backup { job, .. }, .. }: &Line<'_>| {
         let summaries = catalog.chain(&job.id).unwrap_or_default().into_iter().filter_map(|link| link.summary);
         let (rows, bytes) = summaries.fold((0, 0), |(rows, bytes), link| (rows + link.rows, bytes + link.bytes));
-        let (source, size, at) = (job.source(), ByteSize(bytes), dated(job.at));
+        let source = job.source();
+        let size = ByteSize(bytes);
+        let at = dated(job.at);
         format!("--source {source} for {rows} rows and {size} of cluster {}, as of {at}", job.cluster)
     };
     Vec::from_iter(lines.iter().map(choice)).join("; or ")

@@ -20,7 +20,8 @@ pub fn route_keys(keyspaces: &[Keyspace], name: Option<&str>, keys: &Interval) -
         let found = named.filter(|one| one.name == name);
         return found.map(|one| KeyMapping::new("", stored_prefix(one)).route_interval(keys)).collect();
     }
-    let (mut own, mut forwarded) = (vec![keys.clone()], Vec::new());
+    let mut own = vec![keys.clone()];
+    let mut forwarded = Vec::new();
     if let Some(marker) = marker(keyspaces) {
         own = without(&own, &marker.interval());
     }

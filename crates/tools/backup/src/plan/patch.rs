@@ -134,7 +134,8 @@ impl Rules {
     /// Adds the next older version.
     pub fn observe(&self, edit: &Edit<'_>, later: &mut Later, version: &Row) {
         later.is_done |= later.versions == 0 && self.state(version) == self.state(self.row(edit));
-        (later.oldest, later.is_planned) = (version.commit_ts, self.state(version) == self.state(edit.wanted));
+        later.oldest = version.commit_ts;
+        later.is_planned = self.state(version) == self.state(edit.wanted);
         later.versions += 1;
     }
 

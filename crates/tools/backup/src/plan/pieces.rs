@@ -145,7 +145,8 @@ impl Pieces {
             Some(source) if source.name == name => source.clone(),
             _ => Keyspace { name, ..Keyspace::default() },
         });
-        let (to_keyspace, target) = (job.to_keyspace.clone(), job.target.clone());
+        let to_keyspace = job.to_keyspace.clone();
+        let target = job.target.clone();
         let piece = Piece { to_keyspace, target, ..piece(backup, source, job.range.clone()) };
         let differing = source.filter(|_| job.to_keyspace == job.keyspace).and_then(|new| {
             let old = found.get(&new.name).filter(|old| old.prefix != new.prefix)?;
@@ -201,7 +202,8 @@ fn piece(backup: &BackupJob, keyspace: Option<&Keyspace>, keys: Interval) -> Pie
         _ => (keyspace.map(|keyspace| keyspace.id), KeyMapping::default()),
     };
     let to_keyspace = keyspace.map(|keyspace| keyspace.name.clone());
-    let (stored, mode) = (mapping.route_interval(&keys), Mode::Restore);
+    let stored = mapping.route_interval(&keys);
+    let mode = Mode::Restore;
     Piece { stored_in, stored, mapping, to_keyspace, target: keys, served: None, mode }
 }
 

@@ -55,7 +55,8 @@ impl<'a> Placement<'a> {
     pub fn wanted_groups(&self, nodes: usize, group_bytes: u64) -> Option<usize> {
         let for_size = (2 * self.bytes).div_ceil(group_bytes.max(1)) as usize;
         let shares = self.shares(nodes.max(for_size).min(most_groups(self.bytes, group_bytes)));
-        let (now, then) = (self.by_owner(&self.samples).into_values().max()?, shares.iter().copied().map(sum).max()?);
+        let now = self.by_owner(&self.samples).into_values().max()?;
+        let then = shares.iter().copied().map(sum).max()?;
         (2 * now > 3 * then).then_some(shares.len())
     }
 
@@ -84,7 +85,8 @@ impl<'a> Placement<'a> {
             Some(groups.remove(groups.iter().position(|group| *group == owner)?))
         };
         let kept: Vec<_> = shares.iter().map(keep).collect();
-        let (mut others, mut ranges) = (groups.into_iter(), Vec::new());
+        let mut others = groups.into_iter();
+        let mut ranges = Vec::new();
         for (n, share) in shares.iter().enumerate() {
             let group = kept[n].or_else(|| others.next()).expect("there are no more shares than groups");
             let start = if n == 0 { Bytes::new() } else { share[0].key.clone() };
@@ -98,13 +100,16 @@ impl<'a> Placement<'a> {
 
     /// Cuts the samples into at most `count` runs of similar size. A large object that must stay whole leaves fewer.
     fn shares(&self, count: usize) -> Vec<&[Sample]> {
-        let (mut shares, mut rest, mut taken) = (Vec::new(), &self.samples[..], 0);
+        let mut shares = Vec::new();
+        let mut rest = &self.samples[..];
+        let mut taken = 0;
         for n in 1..=count as u64 {
             let mut length = 0;
             while let Some(next) =
                 rest.get(length).filter(|next| taken + next.bytes / 2 < self.bytes * n / count as u64)
             {
-                (length, taken) = (length + 1, taken + next.bytes);
+                length += 1;
+                taken += next.bytes;
             }
             shares.extend(rest.split_off(..length).filter(|share| !share.is_empty()));
         }
@@ -192,7 +197,9 @@ mod tests {
     fn a_pinned_group_keeps_its_keys_and_only_open_groups_with_capacity_get_any() {
         let mut routes = routes(&[("", 2), ("e", 3), ("x", 4)]);
         let mut groups = [1, 2, 3, 4, 5, 6].map(group);
-        (groups[2].pinned, routes[2].row_bytes, groups[4].retiring) = (true, Some(6 * GIB), true);
+        groups[2].pinned = true;
+        routes[2].row_bytes = Some(6 * GIB);
+        groups[4].retiring = true;
         let placement = placement("abcdefgh", &routes, &groups);
         assert_eq!(placement.usable_groups(&groups, 4, 8 * GIB), [2, 6].map(GroupId));
         assert_eq!(moved(&placement, &[2, 6]), ["[c, e) 6"]);

@@ -54,7 +54,8 @@ pub fn new_job(
              with `drover backup prune REPO --abandon {id}`"
         );
     }
-    let (at, settings) = (options.at.unwrap_or(backup.job.at), options.settings);
+    let at = options.at.unwrap_or(backup.job.at);
+    let settings = options.settings;
     Ok(RestoreJob {
         id,
         backup: backup.job.id.clone(),
@@ -84,7 +85,9 @@ fn named(keyspace: &str) -> Option<String> {
 
 /// Checks that a backup has all that the options ask for.
 fn check(catalog: &Catalog, backup: &Backup, options: &RestoreOptions) -> Result<()> {
-    let (id, has, to) = (&backup.job.id, &backup.job.range, backup.job.at);
+    let id = &backup.job.id;
+    let has = &backup.job.range;
+    let to = backup.job.at;
     if let Some(range) = options.range.as_ref().filter(|range| !has.covers(range)) {
         refuse!(
             "backup {id} has only the keys {has}, not all of {range}; nothing was changed; choose a narrower range"

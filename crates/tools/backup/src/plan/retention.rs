@@ -39,7 +39,8 @@ impl Retention {
         };
         // Each series with one of its jobs, its rank so far, and its last backup so far.
         let mut ranks: Vec<(&BackupJob, u32, Option<&BackupJob>)> = Vec::from_iter(only.map(|job| (job, 0, None)));
-        let (mut retired, mut series_of_parents) = (Vec::new(), BTreeMap::<&Id, usize>::new());
+        let mut retired = Vec::new();
+        let mut series_of_parents = BTreeMap::<&Id, usize>::new();
         for job in catalog.complete().map(|backup| &backup.job) {
             // Only a child tells that a plain range from before an upgrade is the one that is hidden since.
             let known = series_of_parents.remove(&job.id);
@@ -57,7 +58,8 @@ impl Retention {
                 retired.push(job.id.clone());
             }
             let closes_chain = job.parent.is_some() && later.is_some_and(|later| later.at == job.at);
-            (*rank, *later) = (*rank + u32::from(!closes_chain), Some(job));
+            *rank += u32::from(!closes_chain);
+            *later = Some(job);
         }
         retired.reverse();
         Ok(retired)
@@ -67,7 +69,8 @@ impl Retention {
 impl Catalog {
     /// The backups of a history that are not retired, oldest first.
     fn backups_of_source(&self, id: &Id) -> Result<Vec<Id>> {
-        let (source, series) = (id.to_string(), self.series());
+        let source = id.to_string();
+        let series = self.series();
         // The backups from before an upgrade belong to the upgraded history, and not to its cluster's id.
         let is_selected = |job: &BackupJob| {
             let owner = series.iter().find(|newest| newest.job.history.is_some() && newest.job.same_history(job));

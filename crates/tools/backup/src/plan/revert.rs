@@ -12,7 +12,9 @@ use crate::error::refuse;
 /// `events` is the end of the log, oldest first, or `None` if the user may not read it. Without a `prefix`, the caller
 /// has found the range empty at `to`.
 pub fn check_existed(name: &str, prefix: &[u8], to: Timestamp, events: Option<&[AuditEvent]>) -> Result<()> {
-    let (subject, to_ms, to) = (format!("keyspace {name}"), to.physical().unix_ms(), dated(to));
+    let subject = format!("keyspace {name}");
+    let to_ms = to.physical().unix_ms();
+    let to = dated(to);
     let since = || events.unwrap_or_default().iter().filter(|one| one.subject == subject && one.at_unix_ms >= to_ms);
     if since().any(|one| one.action == "drop-keyspace") {
         refuse!(

@@ -47,7 +47,8 @@ impl Schedule {
 
     /// A full backup of the present.
     pub(crate) fn full(&self) -> CreateOptions {
-        let (keyspace, range) = (self.keyspace.clone(), self.range.clone());
+        let keyspace = self.keyspace.clone();
+        let range = self.range.clone();
         CreateOptions { keyspace, range, incremental: false, at: None, hold: self.hold() }
     }
 

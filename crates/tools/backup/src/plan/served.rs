@@ -55,7 +55,9 @@ impl ServedPiece {
         let Some((source, served)) = source.and_then(|source| Some((source, source.served.as_ref()?))) else {
             return Ok(None);
         };
-        let (from, protocol, revisions) = (&source.name, &served.protocol, served.revisions);
+        let from = &source.name;
+        let protocol = &served.protocol;
+        let revisions = served.revisions;
         let rules = Protocol::named(protocol);
         if !rules.is_restorable() || rules.has_revisions() != revisions.is_some() {
             refuse!(

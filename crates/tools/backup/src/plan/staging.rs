@@ -48,7 +48,8 @@ pub fn unwanted(found: &[Keyspace], backup: &BackupJob) -> Vec<Keyspace> {
 /// Redirects pieces to temporary keyspaces if a keyspace in `kept` occupies their destination's name or prefix.
 pub fn stage(pieces: Vec<Piece>, backup: &BackupJob, kept: &[Keyspace]) -> (Vec<Piece>, Vec<Staged>) {
     let adopted: Vec<_> = kept.iter().filter(|old| old.is_adopted()).cloned().collect();
-    let (mut direct, mut blocked) = (Vec::new(), Vec::new());
+    let mut direct = Vec::new();
+    let mut blocked = Vec::new();
     for piece in pieces {
         let part = |keys: Interval| {
             let keys = keys.intersection(&piece.target)?;

@@ -133,7 +133,8 @@ impl Position {
         if !covers_partial || !applied.same_series(&target.job) || applied.legacy_changes != target.job.legacy_changes {
             return None;
         }
-        let (mut path, mut link) = (Vec::new(), target);
+        let mut path = Vec::new();
+        let mut link = target;
         while link.job.at > applied.at {
             // A schedule starts each chain at the snapshot where the previous one ends.
             if link.job.parent.is_none() {
@@ -283,8 +284,8 @@ mod tests {
 
     /// The pieces and the snapshots of the backups that are read for changes, and for a comparison.
     fn reads(jobs: &[BackupJob], applied: &BackupJob, partial: Option<Partial>) -> [(usize, Vec<u64>); 2] {
-        let (catalog, found) =
-            (Catalog::of_complete(jobs), Keyspaces { named: applied.keyspaces.clone(), legacy_changes: 0 });
+        let catalog = Catalog::of_complete(jobs);
+        let found = Keyspaces { named: applied.keyspaces.clone(), legacy_changes: 0 };
         let position = Position { applied: Some(applied.clone()), partial, ..Position::default() };
         let round = Round::new(&catalog, catalog.usable(None).unwrap(), &position, &found, true).unwrap();
         [0, 1].map(|index| {
@@ -295,7 +296,8 @@ mod tests {
 
     #[test]
     fn a_lead_lasts_until_a_later_backup_shows_none() {
-        let (mut position, ms) = (Position::default(), |ms: u64| Timestamp::from_raw(ms << 16));
+        let mut position = Position::default();
+        let ms = |ms: u64| Timestamp::from_raw(ms << 16);
         let seen = [(50, 20), (50, 45), (50, 60), (90, 80), (95, 99)];
         let leads = seen.map(|(at, now)| (position.note_lead(ms(at), ms(now)), position.lead.0));
         assert_eq!(leads, [(true, 30), (false, 30), (false, 30), (false, 30), (false, 0)]);
@@ -305,7 +307,8 @@ mod tests {
     fn a_standby_reads_only_changes_wherever_the_chains_meet() {
         let old = [job(1, 10, None, None), job(2, 20, Some(1), None), job(3, 30, Some(2), None)];
         let all = [&old[..], &[job(4, 30, None, None), job(5, 40, Some(4), None)]].concat();
-        let (changes, compares) = (|at: &[u64]| [(1, at.to_vec()), (0, vec![])], [(0, vec![]), (1, vec![30, 40])]);
+        let changes = |at: &[u64]| [(1, at.to_vec()), (0, vec![])];
+        let compares = [(0, vec![]), (1, vec![30, 40])];
         assert_eq!(reads(&all, &old[0], None), changes(&[40, 30, 20]));
         assert_eq!(reads(&all, &old[1], Some(Partial::UpTo(old[2].at))), changes(&[40, 30]));
         assert_eq!(reads(&all[3..], &old[2], None), changes(&[40]), "the old chain was pruned");
@@ -334,7 +337,8 @@ mod tests {
         let parse = |text: &str| {
             let (name, rest) = text.split_once(':').unwrap();
             let prefix = rest.trim_end_matches(['?', '!']).to_owned().into();
-            let (alias, refuse) = (rest.ends_with('?'), rest.ends_with('!'));
+            let alias = rest.ends_with('?');
+            let refuse = rest.ends_with('!');
             Keyspace { name: name.into(), id: name.as_bytes()[0].into(), prefix, alias, refuse, ..Keyspace::default() }
         };
         let mut jobs = [job(1, 10, None, None), job(2, 20, None, None)];

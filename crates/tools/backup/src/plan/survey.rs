@@ -54,11 +54,12 @@ impl Survey {
             let bytes = block.raw_bytes as usize;
             link.merge_bytes = link.merge_bytes.max(bytes + block.rows as usize * ROW_OVERHEAD_BYTES);
             self.largest_block_bytes = self.largest_block_bytes.max(bytes);
-            let ((key, value), extent) =
-                (block.longest.unwrap_or((block.raw_bytes, block.raw_bytes)), &mut self.extent);
-            (extent.key_bytes, extent.value_bytes) =
-                (extent.key_bytes.max(key.into()), extent.value_bytes.max(value.into()));
-            (extent.rows, extent.bytes) = (extent.rows + u64::from(block.rows), extent.bytes + bytes as u64);
+            let (key, value) = block.longest.unwrap_or((block.raw_bytes, block.raw_bytes));
+            let extent = &mut self.extent;
+            extent.key_bytes = extent.key_bytes.max(key.into());
+            extent.value_bytes = extent.value_bytes.max(value.into());
+            extent.rows += u64::from(block.rows);
+            extent.bytes += bytes as u64;
         }
         blocks.retain(|block| piece.stored.contains(block.keys.start()));
         for run in blocks.chunks((blocks.len() * parts).div_ceil(SAMPLES).max(1)) {
@@ -81,7 +82,8 @@ impl Survey {
         let all = self.backups.iter().flat_map(|(id, link)| link.samples.iter().map(move |sample| (id, sample)));
         let mut all: Vec<_> = all.collect();
         all.sort_by_key(|(_, sample)| &sample.key);
-        let (mut samples, mut overlapping) = (Vec::<Sample>::new(), BTreeSet::new());
+        let mut samples = Vec::<Sample>::new();
+        let mut overlapping = BTreeSet::new();
         for (id, sample) in all {
             match samples.last_mut().filter(|_| overlapping.insert(id)) {
                 Some(last) => last.bytes = last.bytes.max(sample.bytes),

@@ -49,7 +49,8 @@ impl WriteWindow {
     }
 
     fn resize(&mut self, batches: usize) {
-        (self.batches, self.prompt) = (batches.max(self.min_batches).min(self.max_batches), 0);
+        self.batches = batches.max(self.min_batches).min(self.max_batches);
+        self.prompt = 0;
     }
 }
 

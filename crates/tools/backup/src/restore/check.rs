@@ -17,7 +17,8 @@ impl Runner {
         let Some(connection) = self.cluster.connection() else { return Ok(None) };
         let status = retry!(connection.client.keyspaces(false))?;
         let quotas = status.keyspaces.into_iter().filter(|one| stays(&one.name)).filter_map(|one| {
-            let (quota, is_forwarded) = (one.quota?, !one.prefix.is_empty() && !one.refuse);
+            let quota = one.quota?;
+            let is_forwarded = !one.prefix.is_empty() && !one.refuse;
             Some(Quota {
                 keyspace: one.name,
                 forwarded: is_forwarded.then(|| Interval::under(&one.prefix)),
@@ -25,8 +26,9 @@ impl Runner {
                 used: quota.used_bytes.filter(|_| adds).unwrap_or(0).into(),
             })
         });
-        let (key_bytes, value_bytes, batch_bytes) =
-            (status.max_key_bytes, status.max_value_bytes, status.max_batch_bytes);
+        let key_bytes = status.max_key_bytes;
+        let value_bytes = status.max_value_bytes;
+        let batch_bytes = status.max_batch_bytes;
         let fit = Fit { key_bytes, value_bytes, batch_bytes, quotas: quotas.collect(), now: self.cluster.now().await? };
         Ok((key_bytes > 0).then(|| Arc::new(fit)))
     }
@@ -44,7 +46,9 @@ impl Runner {
         let unproven: Vec<_> = sources.iter().filter(may_fail).cloned().collect();
         if !unproven.is_empty() {
             let mut runner = if is_paced { self.clone() } else { self.clone().max_rate(0) };
-            (runner.fit, runner.is_dry_run, runner.repository.is_read_only) = (fit, true, true);
+            runner.fit = fit;
+            runner.is_dry_run = true;
+            runner.repository.is_read_only = true;
             self.start_progress(&unproven);
             runner.write_rows(&RestoreJob { in_place: None, ..job.clone() }, unproven).await?;
         }
@@ -54,6 +58,10 @@ impl Runner {
 
     pub(super) fn start_progress(&self, sources: &[Source]) {
         let total = sources.iter().flat_map(|source| &source.parts).map(|part| part.entry.bytes).sum();
-        self.progress.update(|status| (status.done, status.rows, status.total) = (0, 0, total));
+        self.progress.update(|status| {
+            status.done = 0;
+            status.rows = 0;
+            status.total = total;
+        });
     }
 }

@@ -22,7 +22,9 @@ impl Runner {
         pieces: Pieces,
         began: Timestamp,
     ) -> Result<Restored> {
-        let (id, hold, is_recorded) = (job.id.clone(), format!("restore/{}", job.id), !self.repository.is_read_only);
+        let id = job.id.clone();
+        let hold = format!("restore/{id}");
+        let is_recorded = !self.repository.is_read_only;
         let lease = if is_recorded { LEASE } else { UNRECORDED_LEASE };
         let is_held = match options.resume && is_recorded {
             // Only the hold proves that the cluster has the same history, because a rebuilt one may reuse the id.

@@ -41,10 +41,13 @@ impl Runner {
         let lane_bytes = sources.iter().map(|source| source.lane_bytes).max().unwrap_or(0);
         let lanes = self.lanes(job, sources).await?;
         let count = at_once(lanes.len(), lane_bytes, self.merge_bytes, self.parallel);
-        let (queue, budget) = (Arc::new(Mutex::new(lanes.into_iter())), Budget::new(count));
+        let queue = Arc::new(Mutex::new(lanes.into_iter()));
+        let budget = Budget::new(count);
         let mut workers: JoinSet<_> =
             (0..count).map(|_| work(Arc::clone(&queue), budget.clone(), self.parallel)).collect();
-        let (mut written, mut due, mut reported) = (Vec::new(), Instant::now() + REPORT_INTERVAL, 0);
+        let mut written = Vec::new();
+        let mut due = Instant::now() + REPORT_INTERVAL;
+        let mut reported = 0;
         loop {
             match tokio::time::timeout_at(due, workers.join_next()).await {
                 Ok(Some(lanes)) => written.extend(lanes??),
@@ -54,14 +57,16 @@ impl Runner {
                     if rows > reported {
                         self.report(Fact::RestoreProgress { id: job.id.clone(), rows }).await?;
                     }
-                    (due, reported) = (Instant::now() + REPORT_INTERVAL, rows);
+                    due = Instant::now() + REPORT_INTERVAL;
+                    reported = rows;
                 }
             }
         }
     }
 
     async fn lanes(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Vec<Lane>> {
-        let (mut lanes, snapshot) = (BTreeMap::<_, Lane>::new(), SharedSnapshot::default());
+        let mut lanes = BTreeMap::<_, Lane>::new();
+        let snapshot = SharedSnapshot::default();
         for source in sources {
             let target = self.target(job, source.piece.to_keyspace.as_deref(), &snapshot).await?;
             let target = Arc::new(Target { mode: source.piece.mode, ..target });
@@ -104,7 +109,8 @@ async fn work(
     budget: Budget,
     parallel: Option<usize>,
 ) -> Result<Vec<Written>> {
-    let (next, mut written) = (|| queue.lock().next(), Vec::new());
+    let next = || queue.lock().next();
+    let mut written = Vec::new();
     while let Some(lane) = next() {
         let mut writer = Writer::new(budget.clone(), parallel);
         for (transfer, segment) in lane {
@@ -118,7 +124,8 @@ async fn work(
 
 impl Transfer {
     async fn copy(&self, segment: Segment, writer: &mut Writer, budget: &Budget) -> Result<()> {
-        let (Source { piece, parts, .. }, runner) = (&self.source, &self.target.runner);
+        let Source { piece, parts, .. } = &self.source;
+        let runner = &self.target.runner;
         let parts = parts.iter().filter(|part| part.entry.keys.overlaps(&segment.stored)).cloned().collect();
         let mut source = Rows::new(runner, budget, &segment.stored, self.job.at, parts);
         let mut batcher = Batcher::new(segment.target, self.route_starts.clone(), runner.batch_rows);
@@ -139,7 +146,8 @@ impl Transfer {
                 }
             }
             if fetched.elapsed() >= REPORT_INTERVAL {
-                (batcher.route_starts, fetched) = (runner.cluster.route_starts().await?, Instant::now());
+                batcher.route_starts = runner.cluster.route_starts().await?;
+                fetched = Instant::now();
             }
         }
         writer.start(&self.target, batcher.finish()).await

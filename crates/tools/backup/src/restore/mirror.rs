@@ -34,15 +34,20 @@ pub async fn compare(cluster: &dyn Cluster, batch: &Batch) -> Result<Timestamp, 
 /// Each transaction reads the keys that it writes. An attempt with an unknown outcome therefore conflicts with its
 /// retry, and cannot commit late and overwrite the rows of a later backup.
 pub async fn overwrite(cluster: &dyn Cluster, mut rows: &[Row]) -> Result<Timestamp, Error> {
-    let (mut limit, mut pauses) = (rows.len(), backoff());
+    let mut limit = rows.len();
+    let mut pauses = backoff();
     loop {
-        let (snapshot, (next, rest)) = (cluster.now().await?, rows.split_at(limit.min(rows.len())));
+        let snapshot = cluster.now().await?;
+        let (next, rest) = rows.split_at(limit.min(rows.len()));
         let current = |row: &Row| Row { value: row.value.clone().filter(|_| row.is_live_at(snapshot)), ..row.clone() };
         let writes: Vec<_> = next.iter().map(current).collect();
         let written = if writes.is_empty() { Ok(()) } else { cluster.replace(snapshot, &writes).await };
         match written {
             Ok(()) if rest.is_empty() => return Ok(snapshot),
-            Ok(()) => (rows, pauses) = (rest, backoff()),
+            Ok(()) => {
+                rows = rest;
+                pauses = backoff();
+            }
             Err(error) if error.reason == Reason::BatchTooLarge && next.len() > 1 => limit = next.len() / 2,
             Err(error) => match pauses.next().filter(|_| is_temporary(&error) || is_stale(error.reason)) {
                 Some(pause) => tokio::time::sleep(pause).await,

@@ -80,7 +80,8 @@ pub struct Restored {
 impl Restored {
     fn new(job: RestoreJob, pieces: Vec<Piece>, tally: Tally, warnings: Vec<String>) -> Self {
         let names = pieces.into_iter().map(|piece| piece.to_keyspace.unwrap_or_else(|| DEFAULT_KEYSPACE.to_owned()));
-        let (rows, expired) = (tally.written(), tally.count(Outcome::Expired));
+        let rows = tally.written();
+        let expired = tally.count(Outcome::Expired);
         Self { job, rows, expired, keyspaces: names.collect(), warnings, tally }
     }
 }
@@ -100,7 +101,8 @@ impl Runner {
     /// Returns what [`Runner::restore`] would do. Changes neither a key nor the repository.
     pub async fn preview_restore(&self, options: &RestoreOptions) -> Result<Restored> {
         let mut runner = self.clone();
-        (runner.is_dry_run, runner.repository.is_read_only) = (true, true);
+        runner.is_dry_run = true;
+        runner.repository.is_read_only = true;
         runner.restore(options).await
     }
 
@@ -182,7 +184,8 @@ impl Runner {
     /// Refuses the source's timestamps from now on. Only after the last row does the cluster descend from it.
     async fn record_descent(&self, job: &RestoreJob, pieces: &[Piece]) -> Result<()> {
         let Some(connection) = self.cluster.connection() else { return Ok(()) };
-        let (own, found) = (self.cluster.history().await?, self.cluster.keyspaces().await?);
+        let own = self.cluster.history().await?;
+        let found = self.cluster.keyspaces().await?;
         let catalog = self.repository.catalog().await?;
         let Record { ancestors, ranges } =
             descent::of_restore(&own, &found, &catalog.backup(&job.backup)?.job, job, pieces)?;
@@ -210,7 +213,8 @@ impl Runner {
     async fn define_restore(&self, options: &RestoreOptions) -> Result<(RestoreJob, Pieces)> {
         let catalog = self.repository.catalog().await?;
         // Listing the holds also checks the cluster version and the caller's grant.
-        let (cluster, now) = (self.cluster.id().await?, self.cluster.holds().await?.now);
+        let cluster = self.cluster.id().await?;
+        let now = self.cluster.holds().await?.now;
         self.check_takes_writes().await?;
         let found = self.cluster.keyspaces().await?;
         let job = match options.resume && !self.repository.is_read_only {
@@ -322,7 +326,8 @@ impl Runner {
     /// The parts of one backup, each with the index of a piece that needs it.
     async fn parts_of(&self, backup: &Backup, pieces: &[Piece]) -> Result<Vec<(usize, PartFile)>> {
         let manifest = self.repository.manifest(backup).await?;
-        let (spans, mut needed) = (backup.job.spans().unwrap_or_default(), Vec::new());
+        let spans = backup.job.spans().unwrap_or_default();
+        let mut needed = Vec::new();
         for mut part in part_files(&manifest).filter(|part| part.entry.rows > 0) {
             let span = spans.get(part.entry.span as usize);
             let (keyspace, keys) = span.ok_or_else(|| Damage::new(&part.path, "the catalog lacks its span"))?;

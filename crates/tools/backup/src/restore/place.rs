@@ -56,7 +56,8 @@ impl Placer<'_> {
         let Some(group_bytes) = self.group_bytes_if_due(sources).await? else { return Ok(()) };
         let Connection { client, actor } = self.connection;
         let keyspaces = retry!(client.keyspaces(false))?.keyspaces;
-        let (mut target, mut samples) = (Vec::new(), Vec::new());
+        let mut target = Vec::new();
+        let mut samples = Vec::new();
         for source in sources {
             let name = source.piece.to_keyspace.as_deref();
             let locate = |one: &Sample| Some(Sample { key: route_key(&keyspaces, name, &one.key)?, ..*one });
@@ -65,10 +66,12 @@ impl Placer<'_> {
         }
         let mut nodes = retry!(client.nodes())?;
         nodes.retain(|node| node.live && !node.draining && !node.decommissioning);
-        let (groups, routes) = (retry!(client.groups())?, retry!(client.list_routes(true))?.routes);
+        let groups = retry!(client.groups())?;
+        let routes = retry!(client.list_routes(true))?.routes;
         let placement = Placement::new(target, samples, &routes, &groups);
         let Some(wanted) = placement.wanted_groups(nodes.len(), group_bytes) else { return Ok(()) };
-        let (mut groups, mut created) = (placement.usable_groups(&groups, wanted, group_bytes), Ok(()));
+        let mut groups = placement.usable_groups(&groups, wanted, group_bytes);
+        let mut created = Ok(());
         self.wait_created(&groups).await?;
         while groups.len() < wanted && created.is_ok() {
             self.runner.check_open(self.id).await?;
@@ -114,13 +117,15 @@ impl Placer<'_> {
     }
 
     async fn move_ranges(&mut self, ranges: &[(Interval, GroupId)]) -> Result<()> {
-        let (mut fewest, mut progressed) = (usize::MAX, Instant::now());
+        let mut fewest = usize::MAX;
+        let mut progressed = Instant::now();
         loop {
             let (left, refusal) = self.start_moves(ranges).await?;
             if left == 0 {
                 return Ok(());
             } else if left < fewest {
-                (fewest, progressed) = (left, Instant::now());
+                fewest = left;
+                progressed = Instant::now();
             } else if progressed.elapsed() > STALL_TIMEOUT {
                 return Err(
                     refusal.map_or_else(|| stalled("a move did not finish; see `drover job list`"), Error::from)
@@ -140,11 +145,14 @@ impl Placer<'_> {
         let (running, mut due): (Vec<_>, Vec<_>) = moves(ranges, &map.routes)
             .into_iter()
             .partition(|(_, keys, _)| moving.iter().any(|job| job.overlaps(keys)));
-        let (left, mut refusal) = (running.len() + due.len(), None);
+        let left = running.len() + due.len();
+        let mut refusal = None;
         due.truncate(MOVES_AT_ONCE.saturating_sub(running.len()));
         for (route, keys, target) in due {
             self.runner.check_open(self.id).await?;
-            let (expected, what, max_pause) = (map.version, MoveWhat::Range(keys), Some(MAX_PAUSE));
+            let expected = map.version;
+            let what = MoveWhat::Range(keys);
+            let max_pause = Some(MAX_PAUSE);
             let request = MoveRequest { expected, route, what, target, max_pause, max_bytes_per_second: None };
             match client.start_move(&request, actor).await {
                 Ok(job) => self.started.push(JobId(job.job_id)),

@@ -24,7 +24,8 @@ type RowTest<'a> = dyn Fn(&Row) -> bool + Sync + 'a;
 impl Runner {
     /// Leaves the keyspace detached and marked as importing. Returns false if an earlier run has already completed it.
     pub(super) async fn begin_served(&self, job: &RestoreJob, piece: &ServedPiece, is_resumed: bool) -> Result<bool> {
-        let (target, name) = (&piece.target, &piece.target.name);
+        let target = &piece.target;
+        let name = &piece.target.name;
         // Ids sort by time. A read-only repository does not record when the job began.
         let is_since_job = |at| (is_resumed && self.repository.is_read_only) || Id::new(at, u32::MAX) >= job.id;
         // An earlier restore of the same backup has left an equal mark.

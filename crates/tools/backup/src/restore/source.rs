@@ -28,13 +28,16 @@ impl Runner {
         pieces: &[Piece],
         parts: Vec<Vec<PartFile>>,
     ) -> Result<Vec<Source>> {
-        let (count, mut sources) = (parts.iter().map(Vec::len).sum(), Vec::new());
+        let count = parts.iter().map(Vec::len).sum();
+        let mut sources = Vec::new();
         for (piece, listed) in pieces.iter().zip(parts) {
             let reads = stream::iter(listed).map(|part| async move {
                 let read = AbortOnDropHandle::new(tokio::spawn(read_index(self.repository.clone(), part.clone())));
                 read.await?.map(|index| (part, index))
             });
-            let (mut reads, mut survey, mut parts) = (reads.buffered(INDEXES_AT_ONCE), Survey::default(), Vec::new());
+            let mut reads = reads.buffered(INDEXES_AT_ONCE);
+            let mut survey = Survey::default();
+            let mut parts = Vec::new();
             while let Some((mut part, index)) = reads.try_next().await? {
                 survey.add(job, piece, &index, count);
                 // Only its index has the bounds of an encrypted part.
@@ -43,7 +46,8 @@ impl Runner {
                     parts.push(part);
                 }
             }
-            let (samples, lane_bytes) = (survey.samples(), survey.lane_bytes());
+            let samples = survey.samples();
+            let lane_bytes = survey.lane_bytes();
             sources.push(Source { piece: piece.clone(), parts, samples, lane_bytes, extent: survey.extent });
         }
         Ok(sources)

@@ -76,7 +76,8 @@ pub struct Target {
 impl Writer {
     pub fn new(budget: Budget, parallel: Option<usize>) -> Self {
         let most = parallel.unwrap_or(DEFAULT_PARALLEL);
-        let (window, parallel) = (WriteWindow::starting_at(budget.share(most), most), parallel.unwrap_or(usize::MAX));
+        let window = WriteWindow::starting_at(budget.share(most), most);
+        let parallel = parallel.unwrap_or(usize::MAX);
         Self { budget, parallel, tasks: JoinSet::new(), window, bytes: 0, written: Written::default() }
     }
 
@@ -97,7 +98,8 @@ impl Writer {
             self.note(target, &batch);
         }
         self.bytes += batch.bytes;
-        let (target, began) = (Arc::clone(target), Instant::now());
+        let target = Arc::clone(target);
+        let began = Instant::now();
         self.tasks.spawn(async move { Ok((batch.bytes, target.restore(batch).await?, began.elapsed())) });
         Ok(())
     }
@@ -138,7 +140,8 @@ impl Writer {
 impl Written {
     /// Checks that the rows of all lanes are still there.
     pub async fn check(lanes: Vec<Self>, parallel: Option<usize>) -> Result<Tally> {
-        let (mut tally, mut counts) = (Tally::default(), Vec::new());
+        let mut tally = Tally::default();
+        let mut counts = Vec::new();
         for lane in lanes {
             tally.merge(lane.tally);
             counts.extend(lane.expected.into_iter().enumerate());
@@ -186,7 +189,8 @@ impl Target {
     /// Returns the snapshot of the write. An attempt with an unknown outcome is safe to repeat, because two attempts
     /// to write a key conflict.
     async fn write(&self, batch: &Batch) -> Result<Timestamp> {
-        let (mut pauses, mut is_retry) = (backoff(), false);
+        let mut pauses = backoff();
+        let mut is_retry = false;
         loop {
             let snapshot = self.snapshot(is_retry).await?;
             let written =

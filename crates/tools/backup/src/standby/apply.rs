@@ -79,7 +79,9 @@ impl Claim {
         }
 
         // Save the position first, so that a crash leaves the rows marked partial.
-        (self.is_spent, self.position, self.progress.source) = (true, during, applied.cluster.clone());
+        self.is_spent = true;
+        self.position = during;
+        self.progress.source = applied.cluster.clone();
         self.progress.period_ms = if is_current { Period::of(catalog, &target.job).ms } else { 0 };
         self.progress.consistent_at.take_if(|_| !is_reversible);
         self.record().await?;
@@ -142,7 +144,8 @@ impl Claim {
     pub async fn finish(&mut self) -> Result<Vec<String>> {
         self.finish_keyspaces().await?;
         // Apply the settings after the keyspaces, because grants and quotas refer to keyspaces.
-        let (applied, settings) = (self.applied()?.clone(), self.position.settings.take());
+        let applied = self.applied()?.clone();
+        let settings = self.position.settings.take();
         let warnings = match Update::new(settings, &applied, &self.position.imported)? {
             Some(update) => update.apply(&self.connection, &applied, &mut self.position.imported).await?,
             None => Vec::new(),
@@ -170,7 +173,8 @@ impl Claim {
         if !(self.promotes && is_shown) {
             self.progress.consistent_at = Some(self.connection.now().await?.raw());
         }
-        (self.progress.backup, self.progress.backup_at) = (Some(id), at);
+        self.progress.backup = Some(id);
+        self.progress.backup_at = at;
         self.record().await
     }
 

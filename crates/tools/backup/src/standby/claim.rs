@@ -46,7 +46,8 @@ impl Claim {
         }
         let epoch = rand::random();
         let connection = Connection::new(retry!(connection.client.as_follower(epoch))?, connection.actor.clone());
-        let (version, (progress, position)) = (status.version, Default::default());
+        let version = status.version;
+        let (progress, position) = Default::default();
         let mut claim =
             Self { connection, epoch, version, promotes, progress, position, is_spent: false, misfit: None };
         let taken = claim.send(if promotes { Step::Promote } else { Step::Follow }).await?;
@@ -97,7 +98,8 @@ impl Connection {
     /// Stores the follower's failure message. An empty `failure` clears it.
     pub(super) async fn report(&self, failure: &str) -> Result<()> {
         let failure = failure[..failure.floor_char_boundary(MAX_FAILURE_BYTES)].to_owned();
-        let (step, actor) = (Step::Report.into(), self.actor.clone());
+        let step = Step::Report.into();
+        let actor = self.actor.clone();
         self.client
             .change_standby(&ChangeStandbyRequest { step, epoch: 1, failure, actor, ..Default::default() })
             .await?;
@@ -106,7 +108,8 @@ impl Connection {
 
     /// Fails if the cluster holds client data. The protocol ports' internal rows do not count.
     async fn check_empty(&self) -> Result<()> {
-        let (found, at) = (self.keyspaces().await?, self.now().await?);
+        let found = self.keyspaces().await?;
+        let at = self.now().await?;
         let named = found.named.iter().map(|one| (&*one.name, one.served.as_ref().map(|served| &*served.protocol)));
         for (name, protocol) in named.chain([(DEFAULT_KEYSPACE, None)]) {
             let mut pages = self.keyspace(name).await?.read(Read::new(Interval::all(), at, None));

@@ -34,7 +34,8 @@ impl Connection {
     pub(super) async fn copy_rows(&self, from: &str, to: &str, keys: &Interval) -> Result<()> {
         let from = self.keyspace(from).await?;
         let to = self.keyspace(to).await?;
-        let (mut batcher, mut after) = (Batcher::new(keys.clone(), to.route_starts().await?, BATCH_ROWS), None);
+        let mut batcher = Batcher::new(keys.clone(), to.route_starts().await?, BATCH_ROWS);
+        let mut after = None;
         loop {
             // Read each page at a new snapshot, because a single snapshot would expire during a long copy.
             let pages = from.read(Read { after, ..Read::new(keys.clone(), self.now().await?, None) });

@@ -109,7 +109,8 @@ async fn promote(
 }
 
 async fn take_over(connection: &Connection) -> Result<Claim> {
-    let (mut status, mut attempts) = (connection.standby().await?, 1);
+    let mut status = connection.standby().await?;
+    let mut attempts = 1;
     loop {
         let error = match Claim::take(connection, &status, true).await {
             Err(Error::Cluster(error)) if !error.is_unknown() && attempts < CLAIM_ATTEMPTS => error,
@@ -125,7 +126,8 @@ async fn take_over(connection: &Connection) -> Result<Claim> {
 
 fn promoted(status: Standby, warnings: Vec<String>) -> Promoted {
     let progress = status.progress.unwrap_or_default();
-    let (backup, at) = (progress.backup.unwrap_or_default(), Timestamp::from_raw(progress.backup_at));
+    let backup = progress.backup.unwrap_or_default();
+    let at = Timestamp::from_raw(progress.backup_at);
     Promoted { source: progress.source, backup, at, warnings }
 }
 
@@ -139,7 +141,8 @@ impl Claim {
     async fn roll_back(&mut self) -> Result<()> {
         let since = Timestamp::from_raw(self.progress.consistent_at.ok_or_else(no_whole_backup)?);
         let connection = &self.connection;
-        let (mut found, at) = (connection.keyspaces().await?.named, connection.now().await?);
+        let mut found = connection.keyspaces().await?.named;
+        let at = connection.now().await?;
         // A forwarded key may be too long for `default`, so each prefix is undone through its keyspace.
         let named = found.iter().filter(|one| !one.prefix.is_empty() || self.position.has_keyspace(&one.name));
         let mut ranges: Vec<_> = named.map(|one| (one.name.clone(), Interval::all())).collect();
@@ -150,7 +153,8 @@ impl Claim {
             while let Some(page) = pages.try_next().await? {
                 let mut keys: Vec<_> = page.into_iter().map(|version| version.key).collect();
                 keys.dedup();
-                let (mut done, mut limit) = (0, keys.len());
+                let mut done = 0;
+                let mut limit = keys.len();
                 while done < keys.len() {
                     let rows = get_some(&*cluster, &keys[done..], since, &mut limit).await?;
                     overwrite(&*cluster, &rows).await?;
@@ -170,7 +174,9 @@ impl Claim {
     /// source had issued when the promotion `began`. Once promoted, the cluster can then reject all those timestamps.
     /// Returns a warning if it cannot guarantee that.
     async fn record_descent(&self, began: Timestamp) -> Result<Option<String>> {
-        let (applied, connection, lead_ms) = (self.applied()?, &self.connection, self.position.lead.0);
+        let applied = self.applied()?;
+        let connection = &self.connection;
+        let lead_ms = self.position.lead.0;
         if connection.history().await?.id.is_none() {
             return Ok(Some(
                 "below cluster version 0.8, its source's timestamps are not refused: start watches afresh".to_owned(),
@@ -191,12 +197,14 @@ impl Claim {
 
     /// Ends the import of each served keyspace as a restore does. The ports stay closed until the promotion ends.
     async fn open_keyspaces(&self) -> Result<()> {
-        let (applied, connection) = (self.applied()?, &self.connection);
+        let applied = self.applied()?;
+        let connection = &self.connection;
         let served: Vec<_> = applied.keyspaces.iter().filter(|one| one.served.is_some()).cloned().collect();
         // Restart the imports. A failed promotion may have attached some keyspaces, at revisions that the source has
         // since passed.
         connection.set_up_keyspaces(&served).await?;
-        let (now, mark) = (connection.now().await?, [mark(&restore_job(applied, &self.position.cluster))]);
+        let now = connection.now().await?;
+        let mark = [mark(&restore_job(applied, &self.position.cluster))];
         let open = async |keyspace: &Keyspace| {
             if keyspace.revisions().is_none() {
                 overwrite(&*connection.keyspace(&keyspace.name).await?, &mark).await?;

@@ -59,7 +59,8 @@ impl Update {
         backup: &BackupJob,
         imported: &mut Imported,
     ) -> Result<Vec<String>> {
-        let (Self { settings, wanted }, client) = (self, &connection.client);
+        let Self { settings, wanted } = self;
+        let client = &connection.client;
         // An import skips a token that exists, so one that was extended is revoked first.
         for (id, _) in imported.tokens.iter().filter(|(id, expires)| wanted.tokens.get(*id) != Some(expires)) {
             unless_gone(retry!(client.revoke_token(id)))?;

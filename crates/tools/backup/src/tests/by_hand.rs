@@ -26,7 +26,8 @@ async fn a_full_backup_closes_the_open_chain_and_a_prune_counts_the_two_as_one()
 
 #[tokio::test]
 async fn a_full_backup_with_new_recipients_starts_its_chain_where_the_old_one_ends() {
-    let ((world, _, before), (recipients, identities)) = (mistake().await, key_pair());
+    let (world, _, before) = mistake().await;
+    let (recipients, identities) = key_pair();
     let runner = world.runner(&world.source).await.encrypt_to(recipients);
     runner.create_without_gap(&full(), drop).await.unwrap();
     for (options, expected) in [(at(before), world.source.rows_at(before)), (RestoreOptions::default(), Vec::new())] {
@@ -39,7 +40,8 @@ async fn a_full_backup_with_new_recipients_starts_its_chain_where_the_old_one_en
 #[tokio::test]
 async fn a_chain_that_cannot_be_closed_does_not_prevent_a_full_backup() {
     for cause in ["legacy", "collected", "expired"] {
-        let ((world, _), notes) = (World::changed().await, parking_lot::Mutex::new(String::new()));
+        let (world, _) = World::changed().await;
+        let notes = parking_lot::Mutex::new(String::new());
         let now = world.source.now().await.unwrap();
         match cause {
             "legacy" => world.source.data().keyspaces.legacy_changes += 1,

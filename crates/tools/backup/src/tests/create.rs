@@ -106,8 +106,10 @@ async fn an_impossible_backup_is_refused_before_it_changes_anything() {
 #[tokio::test]
 async fn a_schedule_starts_each_chain_where_the_last_one_ends() {
     for (full_hours, hold_hours, expected) in [(2, 3, "F0 I1 I2 F2 I3 I4 F4"), (1, 1, "F0 F1 F2 F3 F4 F5 F6")] {
-        let (world, schedule) = (World::default(), Schedule::new(Interval::all(), HOUR, full_hours * HOUR));
-        let (runner, mut taken) = (world.runner(&world.source).await, Vec::new());
+        let world = World::default();
+        let schedule = Schedule::new(Interval::all(), HOUR, full_hours * HOUR);
+        let runner = world.runner(&world.source).await;
+        let mut taken = Vec::new();
         while taken.len() < 7 {
             match runner.due(&schedule).await.unwrap() {
                 Due::Wait(time) => world.source.data().now_ms += time.as_millis() as u64,
@@ -125,7 +127,8 @@ async fn a_schedule_starts_each_chain_where_the_last_one_ends() {
 
 #[tokio::test]
 async fn the_rate_limit_covers_all_spans_and_batches() {
-    let ((world, _), start) = (World::changed().await, tokio::time::Instant::now());
+    let (world, _) = World::changed().await;
+    let start = tokio::time::Instant::now();
     let bytes = world.source.rows().iter().map(Row::size).sum::<usize>() as u64;
     let created = world.runner(&world.source).await.max_rate(10 * bytes).create(&full()).await.unwrap();
     assert!(start.elapsed().as_millis() >= 99);
@@ -137,8 +140,10 @@ async fn the_rate_limit_covers_all_spans_and_batches() {
 
 #[tokio::test]
 async fn a_schedule_replaces_a_backup_whose_history_is_gone_and_prunes_it_later() {
-    let ((world, first), schedule) = (World::changed().await, Schedule::new(Interval::all(), HOUR, 2 * HOUR));
-    let (runner, now) = (world.runner(&world.source).await, world.source.now().await.unwrap());
+    let (world, first) = World::changed().await;
+    let schedule = Schedule::new(Interval::all(), HOUR, 2 * HOUR);
+    let runner = world.runner(&world.source).await;
+    let now = world.source.now().await.unwrap();
     world.source.data().safe_point = now;
     let error = runner.create(&incremental()).await.unwrap_err();
     assert_eq!(world.source.data().holds, [(first.id.hold(), first.at)].into(), "nothing is left to resume");

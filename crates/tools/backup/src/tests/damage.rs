@@ -7,7 +7,8 @@ use crate::format::part;
 #[tokio::test]
 async fn verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file() {
     let (base, first) = World::changed().await;
-    let (second, repository) = (base.backup(incremental()).await, base.repository().await);
+    let second = base.backup(incremental()).await;
+    let repository = base.repository().await;
     assert_eq!(repository.verify(None, &Progress::default()).await.unwrap().damage, []);
     let mut paths = Vec::new();
     for id in [&first.id, &second.id] {
@@ -17,7 +18,8 @@ async fn verify_and_restore_name_a_flipped_truncated_swapped_or_missing_file() {
     for (path, other) in paths.iter().zip(paths.iter().rev()) {
         let file = repository.get(path, None).await.unwrap();
         let flipped = |at: usize| Some([&file[..at], &[file[at] ^ 1], &file[at + 1..]].concat().into());
-        let (last, swapped) = (file.len() - 1, repository.get(other, None).await.ok());
+        let last = file.len() - 1;
+        let swapped = repository.get(other, None).await.ok();
         for damaged in [flipped(60), flipped(last), Some(file.slice(..last)), swapped, None] {
             let world = World { source: base.source.clone(), store: Arc::new(base.store.fork()) };
             match damaged.clone() {
@@ -64,8 +66,10 @@ async fn a_backup_that_lacks_a_part_is_not_extended_and_replaces_no_older_one() 
 #[tokio::test]
 async fn the_catalog_shows_verified_damage_until_the_file_is_replaced_or_pruned() {
     let (world, first) = World::changed().await;
-    let (second, runner) = (world.backup(incremental()).await, world.runner(&world.source).await);
-    let (path, repository) = (part::path(&first.id, 0, 0), &runner.repository);
+    let second = world.backup(incremental()).await;
+    let runner = world.runner(&world.source).await;
+    let path = part::path(&first.id, 0, 0);
+    let repository = &runner.repository;
     let file = repository.get(&path, None).await.unwrap();
     for is_damaged in [true, false, true] {
         let content = if is_damaged { vec![0; file.len()].into() } else { file.clone() };

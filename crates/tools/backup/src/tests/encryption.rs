@@ -7,7 +7,8 @@ use crate::format::part;
 
 #[expect(deprecated, reason = "backups are encrypted to X25519 keys")]
 pub fn key_pair() -> (Recipients, Identities) {
-    let (key, mut pair) = (age::x25519::Identity::generate(), <(Recipients, Identities)>::default());
+    let key = age::x25519::Identity::generate();
+    let mut pair = <(Recipients, Identities)>::default();
     pair.0.add(&key.to_public().to_string()).unwrap();
     pair.1.add(&format!("# a comment\r\n\r\n{}\r\n", key.to_string().expose_secret())).unwrap();
     pair
@@ -51,7 +52,9 @@ async fn files_with_secrets(world: &World) -> usize {
 
 #[tokio::test]
 async fn no_file_shows_a_range_a_prefix_or_the_target_of_a_restore() {
-    let (world, (mut recipients, identities), (second, other)) = (world(), key_pair(), key_pair());
+    let world = world();
+    let (mut recipients, identities) = key_pair();
+    let (second, other) = key_pair();
     recipients.add(&second.names()[0]).unwrap();
     let app = Keyspace { name: "app".into(), prefix: "p-secret/".into(), ..Keyspace::default() };
     for keyspace in [app, Keyspace { name: "own".into(), ..Keyspace::default() }] {
@@ -74,7 +77,8 @@ async fn no_file_shows_a_range_a_prefix_or_the_target_of_a_restore() {
     assert_eq!((target.rows(), target.named("own").rows()), (world.source.rows(), world.source.named("own").rows()));
     assert_eq!(target.data().keyspaces.get("app").unwrap().prefix, "p-secret/");
 
-    let (range, to_prefix) = (Some(ranges[0].clone()), Some(Interval::prefix("t-secret")));
+    let range = Some(ranges[0].clone());
+    let to_prefix = Some(Interval::prefix("t-secret"));
     let options = RestoreOptions { range, to_prefix, ..RestoreOptions::default() };
     let work = async |mut runner: Runner| {
         runner.repository = runner.repository.decrypt_with(identities.clone());
@@ -95,7 +99,8 @@ async fn no_file_shows_a_range_a_prefix_or_the_target_of_a_restore() {
 
 #[tokio::test]
 async fn a_range_is_plain_below_version_0_8_and_its_chain_continues_across_the_upgrade() {
-    let (world, (recipients, identities)) = (world(), key_pair());
+    let world = world();
+    let (recipients, identities) = key_pair();
     let runner = world.runner(&world.source).await.encrypt_to(recipients);
     let options = |incremental| CreateOptions { range: range("a-secret", "z"), incremental, ..full() };
     world.source.data().history = None;
@@ -117,7 +122,9 @@ async fn a_range_is_plain_below_version_0_8_and_its_chain_continues_across_the_u
 
 #[tokio::test]
 async fn no_file_shows_a_key_a_value_or_a_user_and_only_a_restore_needs_an_identity() {
-    let (world, (mut recipients, one), (second, other)) = (world(), key_pair(), key_pair());
+    let world = world();
+    let (mut recipients, one) = key_pair();
+    let (second, other) = key_pair();
     recipients.add(&second.names()[0]).unwrap();
     let runner = world.runner(&world.source).await.encrypt_to(recipients);
     for (key, options) in [("a-secret", full()), ("b-secret", full()), ("x-secret", incremental())] {
@@ -136,7 +143,8 @@ async fn no_file_shows_a_key_a_value_or_a_user_and_only_a_restore_needs_an_ident
 
 #[tokio::test]
 async fn verify_finds_a_flipped_bit_with_and_without_an_identity() {
-    let (world, (recipients, identities)) = (world(), key_pair());
+    let world = world();
+    let (recipients, identities) = key_pair();
     let runner = world.runner(&world.source).await.encrypt_to(recipients);
     let path = part::path(&runner.create(&full()).await.unwrap().backup.job.id, 0, 1);
     let mut file = runner.repository.get(&path, None).await.unwrap().to_vec();
@@ -152,7 +160,8 @@ async fn verify_finds_a_flipped_bit_with_and_without_an_identity() {
 
 #[tokio::test]
 async fn only_an_identity_clears_damage_that_only_an_identity_reveals() {
-    let (world, (recipients, identities)) = (world(), key_pair());
+    let world = world();
+    let (recipients, identities) = key_pair();
     let runner = world.runner(&world.source).await.encrypt_to(recipients);
     let path = part::path(&runner.create(&full()).await.unwrap().backup.job.id, 0, 0);
     let failed = runner.repository.clone().decrypt_with(key_pair().1).part(&path).await;
@@ -188,7 +197,8 @@ async fn an_encrypted_backup_resumes_from_every_step_with_only_its_recipients() 
 
 #[tokio::test]
 async fn new_recipients_start_a_new_chain_and_plaintext_does_not_return() {
-    let ((world, _), schedule) = (World::changed().await, Schedule::new(Interval::all(), HOUR, 2 * HOUR));
+    let (world, _) = World::changed().await;
+    let schedule = Schedule::new(Interval::all(), HOUR, 2 * HOUR);
     for _ in 0..2 {
         let runner = world.runner(&world.source).await.encrypt_to(key_pair().0);
         assert_fails(runner.create(&incremental()).await, "take a full backup to change the recipients");

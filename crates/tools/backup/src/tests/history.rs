@@ -18,7 +18,8 @@ async fn a_site_that_is_founded_again_neither_continues_nor_prunes_nor_hides_its
         world.source.write("a", Some("kept"), None);
         let old = [world.backup(full()).await, world.backup(incremental()).await];
 
-        let (successor, schedule) = (site(founded(2)), Schedule::new(Interval::all(), HOUR, 2 * HOUR));
+        let successor = site(founded(2));
+        let schedule = Schedule::new(Interval::all(), HOUR, 2 * HOUR);
         successor.data().holds = world.source.data().holds.clone();
         let runner = world.runner(&successor).await;
         assert_fails(runner.create(&incremental()).await, "no complete backup of this cluster");
@@ -117,7 +118,8 @@ fn history(name: char) -> ClusterHistory {
 /// A full backup for each letter, in this order. Its id starts with the letter.
 fn backups(names: &str) -> (Catalog, Vec<BackupJob>) {
     let job = |(index, name): (usize, char)| {
-        let (of, since) = (history(name), ts(names.find(name).unwrap() as u64));
+        let of = history(name);
+        let since = ts(names.find(name).unwrap() as u64);
         let job = BackupJob::new(format!("{name}{index}").parse().unwrap(), of.cluster.to_string(), ts(index as u64));
         BackupJob { history: of.id.is_some().then_some(History { of, since }), ..job }
     };
@@ -176,7 +178,8 @@ fn a_standby_follows_its_history_and_its_successor_and_stops_for_any_other() {
     assert_eq!([cluster, old, new].map(|source| followed("uf", 0, Some(&source))), [stopped, "u0", "f1"]);
 
     // The repository was lost with the site.
-    let ((catalog, _), (_, before)) = (backups("f"), backups("u"));
+    let (catalog, _) = backups("f");
+    let (_, before) = backups("u");
     for source in [None, Some(&*before[0].cluster)] {
         assert_fails(follow(&catalog, source, Some(&before[0]), None), stopped);
     }

@@ -10,8 +10,9 @@ async fn a_dry_run_changes_nothing_and_predicts_each_kind_of_restore() {
         let (world, first) = World::changed().await;
         let target = if existing.is_some() { world.source.clone() } else { Model::starting_at(LATER_MS) };
         let (runner, steps) = world.process(&target, Access::Write).await;
-        let (runner, written, holds) =
-            (runner.existing(existing), steps.written.lock().len(), target.data().holds.len());
+        let runner = runner.existing(existing);
+        let written = steps.written.lock().len();
+        let holds = target.data().holds.len();
         let preview = runner.preview_restore(&of(&first)).await.unwrap();
         assert_eq!((preview.rows, steps.commits(), steps.written.lock().len()), (rows, 0, written));
         assert_eq!(runner.restore(&of(&first)).await.unwrap().tally, preview.tally);
@@ -36,7 +37,8 @@ async fn a_write_at_any_step_survives_an_overwriting_restore_and_its_resume() {
         }
         world.source.write("b", None, None);
         world.source.write("c", Some("mine"), None);
-        let (second, resume) = (world.runner(&world.source).await, RestoreOptions { resume: true, ..of(&first) });
+        let second = world.runner(&world.source).await;
+        let resume = RestoreOptions { resume: true, ..of(&first) };
         assert_fails(second.clone().existing(Some(Existing::Keep)).restore(&resume).await, "began without this flag");
         second.restore(&resume).await.unwrap();
         assert_eq!(listed(&world.source), "a=old c=mine d=old e=old x=old y=new", "step {step}");

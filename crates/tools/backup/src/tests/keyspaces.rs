@@ -63,7 +63,8 @@ async fn a_plain_backup_has_every_key_once_and_its_restore_resumes_from_any_step
 #[tokio::test]
 async fn a_chain_follows_new_and_dropped_keyspaces_and_a_reused_name_inherits_nothing() {
     let world = world().await;
-    let (first, before) = (world.backup(full()).await, contents(&world.source));
+    let first = world.backup(full()).await;
+    let before = contents(&world.source);
     let between = world.source.named("forwarded").write("k", None, None);
     create(&world.source, keyspace("new", "new/"), "l").await;
     for name in ["plain", "alias", "refused"] {
@@ -130,7 +131,8 @@ async fn one_keyspace_restores_beside_its_original_but_over_nothing() {
     let target = Model::starting_at(LATER_MS);
     target.write("r/x", Some("in the way"), None);
     target.set_up_keyspace(&keyspace("other", "f")).await.unwrap();
-    let (runner, before) = (world.runner(&target).await, contents(&target));
+    let runner = world.runner(&target).await;
+    let before = contents(&target);
     assert_fails(runner.restore(&only("refused")).await, "it has the key r/x");
     assert_fails(runner.restore(&RestoreOptions::default()).await, "the cluster has other with the prefix");
     assert_eq!(contents(&target), before);
@@ -154,10 +156,12 @@ async fn a_backup_resumes_after_a_forwarded_key_that_is_too_long_for_a_bound() {
 
 #[tokio::test]
 async fn a_new_chain_does_not_start_at_a_snapshot_that_has_lost_a_keyspace() {
-    let (world, schedule) = (world().await, Schedule::new(Interval::all(), HOUR, 2 * HOUR));
+    let world = world().await;
+    let schedule = Schedule::new(Interval::all(), HOUR, 2 * HOUR);
     world.backup(full()).await;
     world.source.data().now_ms += 7_200_000;
-    let (at, runner) = (Some(world.backup(incremental()).await.at), world.runner(&world.source).await);
+    let at = Some(world.backup(incremental()).await.at);
+    let runner = world.runner(&world.source).await;
     assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(CreateOptions { at, ..schedule.full() }));
     world.source.drop_keyspace("plain");
     assert_eq!(runner.due(&schedule).await.unwrap(), Due::Create(schedule.full()));
@@ -171,7 +175,8 @@ async fn a_restore_in_place_creates_missing_keyspaces_and_keeps_the_forwarding_o
     let expected = contents(&world.source);
     world.source.drop_keyspace("plain");
     world.source.named("forwarded").delete_all();
-    let (before, runner) = (contents(&world.source), world.runner(&world.source).await.existing(Some(Existing::Keep)));
+    let before = contents(&world.source);
+    let runner = world.runner(&world.source).await.existing(Some(Existing::Keep));
     assert_fails(runner.restore(&only("default")).await, "refuses the prefix");
     assert_eq!(world.catalog().await.open_restores().count(), 0);
     assert_eq!(runner.preview_restore(&RestoreOptions::default()).await.unwrap().rows, 2);

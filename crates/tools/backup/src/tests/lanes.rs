@@ -35,7 +35,8 @@ async fn all_groups_work_at_once_as_far_as_the_memory_and_the_limit_on_transacti
         [(1 << 20, None, 4, 16), (1 << 20, Some(3), 3, 3), (100_000, None, 2, 16)]
     {
         let target = target(&["", "b", "c", "d"]);
-        let (mut runner, held) = (world.runner(&target).await.parallel(parallel), hold_commits(&target).await);
+        let mut runner = world.runner(&target).await.parallel(parallel);
+        let held = hold_commits(&target).await;
         runner.merge_bytes = merge_bytes;
         let restore = tokio::spawn(async move { runner.restore(&RestoreOptions::default()).await });
         while target.data().inserts.len() < batches && !restore.is_finished() {
@@ -51,8 +52,10 @@ async fn all_groups_work_at_once_as_far_as_the_memory_and_the_limit_on_transacti
 
 #[tokio::test]
 async fn routes_within_a_new_prefix_neither_lose_nor_repeat_a_row() {
-    let (world, target) = (world().await, target(&["", "b2", "new/", "new/\0", "new/11", "new/2", "new/9", "new0"]));
-    let (range, to_prefix) = (Some(Interval::prefix("b")), Some(Interval::prefix("new/")));
+    let world = world().await;
+    let target = target(&["", "b2", "new/", "new/\0", "new/11", "new/2", "new/9", "new0"]);
+    let range = Some(Interval::prefix("b"));
+    let to_prefix = Some(Interval::prefix("new/"));
     let options = RestoreOptions { range, to_prefix, ..RestoreOptions::default() };
     assert_eq!(world.runner(&target).await.restore(&options).await.unwrap().rows, 40);
     let keys: Vec<_> = target.rows().into_iter().map(|row| row.key).collect();
@@ -62,11 +65,13 @@ async fn routes_within_a_new_prefix_neither_lose_nor_repeat_a_row() {
 /// The first run has one lane, so it writes in key order, as release 0.4 does.
 #[tokio::test]
 async fn a_resume_needs_neither_the_routes_nor_the_order_of_the_first_run() {
-    let (world, target) = (world().await, target(&[""]));
+    let world = world().await;
+    let target = target(&[""]);
     let _stopped = world.until(150, &target, async |runner| runner.restore(&RestoreOptions::default()).await).await;
     assert!((1..160).contains(&target.rows().len()));
     target.data().route_starts = Some(["", "a01", "b17", "x"].map(Bytes::from).into());
-    let (runner, resume) = (world.runner(&target).await, RestoreOptions { resume: true, ..RestoreOptions::default() });
+    let runner = world.runner(&target).await;
+    let resume = RestoreOptions { resume: true, ..RestoreOptions::default() };
     target.write("y", Some("in a group that gets no row"), None);
     assert_fails(runner.restore(&resume).await, "stop the application");
     target.write("y", None, None);

@@ -108,7 +108,8 @@ impl World {
         let options = Options::default().sync_interval(HOUR).write_attempts(1);
         let repository = Repository::on(store, "memory".to_owned(), access, options).await.unwrap();
         let mut runner = Runner::new(repository, Arc::new(cluster.through(&steps)));
-        (runner.sizes, runner.batch_rows) = (Sizes { block_bytes: 28, part_bytes: 56 }, 3);
+        runner.sizes = Sizes { block_bytes: 28, part_bytes: 56 };
+        runner.batch_rows = 3;
         (runner, steps)
     }
 

@@ -125,7 +125,8 @@ impl Model {
     }
 
     pub fn write(&self, key: &str, value: Option<&str>, expire_ms: Option<u64>) -> Timestamp {
-        let (key, value) = (key.to_owned().into(), value.map(|value| value.to_owned().into()));
+        let key = key.to_owned().into();
+        let value = value.map(|value| value.to_owned().into());
         self.data().commit(self.stored(Row { key, commit_ts: Timestamp::ZERO, value, expire_at: expire_ms.map(ts) }))
     }
 
@@ -308,7 +309,9 @@ impl Cluster for Model {
     async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
         self.steps.step().await;
         let mut data = self.data();
-        let (origin, id, is_new) = (data.tick(), data.now_ms as u32, data.keyspaces.get(&keyspace.name).is_none());
+        let origin = data.tick();
+        let id = data.now_ms as u32;
+        let is_new = data.keyspaces.get(&keyspace.name).is_none();
         data.keyspaces.named.extend(is_new.then(|| Keyspace { id, ..keyspace.clone() }));
         let found = data.keyspaces.named.iter_mut().find(|one| one.name == keyspace.name);
         let served = found.unwrap().served.as_mut().unwrap();
@@ -316,12 +319,16 @@ impl Cluster for Model {
             ServedChange::BeginImport if served.attached && !is_new => {
                 return Err(Error::definite(Reason::FailedPrecondition, "attached"));
             }
-            ServedChange::BeginImport => (served.attached, served.importing) = (false, true),
+            ServedChange::BeginImport => {
+                served.attached = false;
+                served.importing = true;
+            }
             ServedChange::Detach => served.attached = false,
             ServedChange::EndImport { last_revision } if served.importing => {
                 let revisions = Revisions { base: last_revision + 1, origin, step: 512.try_into().unwrap() };
                 served.revisions = (served.protocol == "etcd").then_some(revisions);
-                (served.attached, served.importing) = (true, false);
+                served.attached = true;
+                served.importing = false;
             }
             ServedChange::Attach | ServedChange::EndImport { .. } => served.attached = true,
         }

@@ -101,7 +101,8 @@ async fn a_restore_between_two_prunes_succeeds_or_is_refused_before_it_writes() 
 
 #[tokio::test]
 async fn an_unfinished_restore_protects_its_backup_until_it_is_abandoned() {
-    let ((world, first), target) = (World::changed().await, Model::starting_at(LATER_MS));
+    let (world, first) = World::changed().await;
+    let target = Model::starting_at(LATER_MS);
     world.backup(full()).await;
     world.until(8, &target, async |runner| runner.restore(&of(&first)).await).await;
     let (kept, restore) = world.prune(Retention::Last(1)).await.kept.remove(0);

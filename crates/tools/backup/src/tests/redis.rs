@@ -62,7 +62,8 @@ async fn only_a_clients_data_keeps_a_restore_out_of_a_served_keyspace() {
     for (protocol, key, is_data) in
         [("redis", "\0\0b", false), ("redis", "k", true), ("s3", "\0\0d", false), ("s3", "\0\0b", true)]
     {
-        let (world, target) = (World::default(), Model::starting_at(LATER_MS));
+        let world = World::default();
+        let target = Model::starting_at(LATER_MS);
         for (cluster, key) in [(&world.source, "a"), (&target, key)] {
             cluster.change_served(&keyspace_of(protocol), ServedChange::Attach).await.unwrap();
             cluster.named(protocol).put(key.into(), "v".into());
@@ -135,7 +136,8 @@ async fn a_restore_in_place_never_touches_a_database() {
 
 #[tokio::test]
 async fn a_chain_through_an_upgrade_restores_into_an_older_cluster_only_up_to_the_last_backup_before() {
-    let (world, [old, new]) = (World::default(), ["0.7", "0.8"].map(|version| version.parse().ok()));
+    let world = World::default();
+    let [old, new] = ["0.7", "0.8"].map(|version| version.parse().ok());
     serve(&world.source).await;
     world.source.data().version = old;
     let before = world.backup(full()).await;

@@ -18,7 +18,8 @@ async fn repair(world: &World) -> Repaired {
 #[tokio::test]
 async fn a_repair_rebuilds_the_catalog_and_the_chain_continues() {
     let (world, first) = World::changed().await;
-    let (second, before) = (world.backup(incremental()).await, world.catalog().await);
+    let second = world.backup(incremental()).await;
+    let before = world.catalog().await;
     lose_catalog(&world).await;
     assert_eq!(world.repository().await.unlisted().await.unwrap(), [first.clone(), second.clone()]);
     assert_eq!(repair(&world).await.added, [first.id, second.id]);
@@ -33,7 +34,8 @@ async fn a_repair_rebuilds_the_catalog_and_the_chain_continues() {
 #[tokio::test]
 async fn a_repair_skips_a_chain_without_its_manifest_and_records_a_missing_part() {
     let (world, first) = World::changed().await;
-    let (orphan, partial) = (world.backup(incremental()).await, world.backup(full()).await);
+    let orphan = world.backup(incremental()).await;
+    let partial = world.backup(full()).await;
     world.store.delete(&Manifest::path(&first.id)).await.unwrap();
     world.store.delete(&part::path(&partial.id, 0, 0)).await.unwrap();
     lose_catalog(&world).await;

@@ -5,10 +5,13 @@ use super::*;
 
 #[tokio::test]
 async fn every_moment_of_a_chain_restores_to_a_scan_whatever_the_memory_budget() {
-    let (world, mut rng, mut backups) = (World::default(), StdRng::seed_from_u64(1), Vec::new());
+    let world = World::default();
+    let mut rng = StdRng::seed_from_u64(1);
+    let mut backups = Vec::new();
     for link in 0..6 {
         for write in 0..12 {
-            let (key, value) = (rng.random_range('g'..'s').to_string(), format!("{link}.{write}"));
+            let key = rng.random_range('g'..'s').to_string();
+            let value = format!("{link}.{write}");
             let soon = world.source.data().now_ms + 9;
             let expiry = [None, None, Some(soon), Some(2 * LATER_MS)][rng.random_range(0..4)];
             world.source.write(&key, rng.random_bool(0.8).then_some(&value), expiry);
@@ -16,8 +19,8 @@ async fn every_moment_of_a_chain_restores_to_a_scan_whatever_the_memory_budget()
         backups.push(world.backup(if link == 0 { full() } else { incremental() }).await.at.physical().unix_ms());
     }
     for ms in backups[0]..=backups[5] {
-        let (target, keys) =
-            (Model::starting_at(LATER_MS), if ms % 2 == 0 { Interval::all() } else { range("i", "p") });
+        let target = Model::starting_at(LATER_MS);
+        let keys = if ms % 2 == 0 { Interval::all() } else { range("i", "p") };
         let (mut runner, steps) = world.process(&target, Access::Read).await;
         runner.merge_bytes = [0, 1_000, 1 << 20][ms as usize % 3];
         let options = RestoreOptions { at: Some(ts(ms)), range: Some(keys.clone()), ..RestoreOptions::default() };
@@ -34,7 +37,8 @@ async fn every_moment_of_a_chain_restores_to_a_scan_whatever_the_memory_budget()
 #[tokio::test]
 async fn a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end() {
     for step in 0.. {
-        let ((world, first), target) = (World::changed().await, Model::starting_at(LATER_MS));
+        let (world, first) = World::changed().await;
+        let target = Model::starting_at(LATER_MS);
         let mut stopped = world.until(step, &target, async |runner| runner.restore(&of(&first)).await).await;
         if stopped.has_ended {
             assert!(step > 20);
@@ -80,8 +84,10 @@ async fn a_restore_notices_other_writers_and_never_overwrites_them() {
 /// Hazard H60.
 #[tokio::test]
 async fn a_restore_is_refused_until_the_target_has_passed_its_time() {
-    let ((world, _), target) = (World::changed().await, Model::default());
-    let (backup, runner) = (world.backup(full()).await, world.runner(&target).await);
+    let (world, _) = World::changed().await;
+    let target = Model::default();
+    let backup = world.backup(full()).await;
+    let runner = world.runner(&target).await;
     assert_fails(runner.restore(&of(&backup)).await, "has not passed");
     target.data().now_ms = LATER_MS;
     runner.restore(&of(&backup)).await.unwrap();
@@ -90,7 +96,8 @@ async fn a_restore_is_refused_until_the_target_has_passed_its_time() {
 
 #[tokio::test]
 async fn a_lost_response_does_not_stop_a_restore() {
-    let ((world, first), target) = (World::changed().await, Model::starting_at(LATER_MS));
+    let (world, first) = World::changed().await;
+    let target = Model::starting_at(LATER_MS);
     target.data().lost_responses = 3;
     assert_eq!(world.runner(&target).await.restore(&of(&first)).await.unwrap().rows, 6);
     assert_eq!(target.rows(), world.source.rows_at(first.at));

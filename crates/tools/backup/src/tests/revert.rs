@@ -16,13 +16,15 @@ fn mistake() -> (Model, Timestamp, Timestamp) {
 }
 
 fn revert(cluster: Arc<dyn Cluster>, to: Timestamp, until: Timestamp) -> Revert {
-    let (range, existing) = (Interval::all(), Existing::Overwrite);
+    let range = Interval::all();
+    let existing = Existing::Overwrite;
     Revert { cluster, range, to, until, existing, undo: false, refused: Vec::new() }
 }
 
 #[tokio::test]
 async fn a_revert_does_what_its_preview_shows_despite_lost_responses_and_can_be_undone() {
-    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let (cluster, to, until) = mistake();
+    let progress = Progress::default();
     for (undo, from, expected, counts) in [(false, until, to, [2, 1, 1]), (true, to, until, [1, 1, 2])] {
         let revert = revert(Arc::new(cluster.clone()), to, until).undo(undo);
         let preview = revert.preview(until, &progress).await.unwrap();
@@ -37,7 +39,8 @@ async fn a_revert_does_what_its_preview_shows_despite_lost_responses_and_can_be_
 #[tokio::test]
 async fn a_write_at_any_step_survives_the_revert_its_resume_and_its_undo() {
     for (step, is_resumed) in (0..).flat_map(|step| [(step, false), (step, true)]) {
-        let ((cluster, to, until), progress) = (mistake(), Progress::default());
+        let (cluster, to, until) = mistake();
+        let progress = Progress::default();
         let work = async |runner: Runner| revert(runner.cluster, to, until).run(until, &progress).await;
         let mut stopped = World::default().until(step, &cluster, work).await;
         cluster.write("b", None, None);
@@ -64,7 +67,8 @@ async fn a_write_at_any_step_survives_the_revert_its_resume_and_its_undo() {
 
 #[tokio::test]
 async fn a_resume_and_an_undo_read_the_listed_markers_of_an_older_release() {
-    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let (cluster, to, until) = mistake();
+    let progress = Progress::default();
     let job = || revert(Arc::new(cluster.clone()), to, until);
     // That release has reverted the first key.
     let key = crate::markers::Markers::new(until, Vec::new()).of(b"a", Form::Listed);
@@ -83,7 +87,8 @@ async fn a_resume_and_an_undo_read_the_listed_markers_of_an_older_release() {
 
 #[tokio::test]
 async fn an_undo_takes_back_a_write_that_release_0_5_marked_again_as_skipped() {
-    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let (cluster, to, until) = mistake();
+    let progress = Progress::default();
     let job = || revert(Arc::new(cluster.clone()), to, until);
     job().run(until, &progress).await.unwrap();
     let key = crate::markers::Markers::new(until, Vec::new()).of(b"a", Form::Listed);
@@ -96,7 +101,8 @@ async fn an_undo_takes_back_a_write_that_release_0_5_marked_again_as_skipped() {
 /// Hazard H76.
 #[tokio::test]
 async fn an_undo_keeps_a_clients_write_that_equals_the_planned_one() {
-    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let (cluster, to, until) = mistake();
+    let progress = Progress::default();
     cluster.write("b", Some("old"), Some(LATER_MS));
     cluster.write("e", None, None);
     for undo in [false, true] {
@@ -108,7 +114,8 @@ async fn an_undo_keeps_a_clients_write_that_equals_the_planned_one() {
 
 #[tokio::test]
 async fn an_undo_finds_the_writes_of_runs_with_other_ranges() {
-    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let (cluster, to, until) = mistake();
+    let progress = Progress::default();
     for (range, undo, expected) in [
         (range("a", "c"), false, "a=old b=old d=old e=new"),
         (range("c", "z"), false, "a=old b=old c=old d=old"),
@@ -122,7 +129,8 @@ async fn an_undo_finds_the_writes_of_runs_with_other_ranges() {
 
 #[tokio::test]
 async fn an_undo_refuses_a_range_in_which_the_revert_has_neither_written_nor_skipped_a_key() {
-    let ((cluster, to, until), progress) = (mistake(), Progress::default());
+    let (cluster, to, until) = mistake();
+    let progress = Progress::default();
     let revert = |undo| Revert { range: Interval::point("e"), undo, ..revert(Arc::new(cluster.clone()), to, until) };
     // A client makes the planned write.
     cluster.write("e", None, None);
@@ -134,7 +142,8 @@ async fn an_undo_refuses_a_range_in_which_the_revert_has_neither_written_nor_ski
 
 #[tokio::test]
 async fn keys_that_differ_only_after_a_long_start_have_their_own_markers() {
-    let (cluster, progress) = (Model::default(), Progress::default());
+    let cluster = Model::default();
+    let progress = Progress::default();
     let [to, _, until] =
         ["a", "b", "c"].map(|end| cluster.write(&format!("{}{end}", "k".repeat(600)), Some("v"), None));
     for (undo, expected) in [(false, to), (true, until)] {
@@ -169,7 +178,8 @@ async fn a_revert_leaves_locks_alone_and_revives_nothing_that_has_expired() {
 #[test]
 fn only_an_audit_log_that_reaches_the_target_shows_that_a_keyspace_existed() {
     let check = |seq, at_unix_ms, action: &str| {
-        let (action, subject) = (action.to_owned(), "keyspace app".to_owned());
+        let action = action.to_owned();
+        let subject = "keyspace app".to_owned();
         let event = drover_client::AuditEvent { seq, at_unix_ms, action, subject, ..Default::default() };
         plan::revert::check_existed("app", b"app/", ts(100), Some(&[event]))
     };

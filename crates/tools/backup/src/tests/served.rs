@@ -72,7 +72,8 @@ async fn a_served_keyspace_opens_only_whole_and_a_resume_from_any_step_keeps_lat
             world.runner(&target).await.restore(&RestoreOptions { resume, ..Default::default() }).await.unwrap();
         }
         put(&target, "z");
-        let (restored, found) = (served(&target), keys(&target));
+        let restored = served(&target);
+        let found = keys(&target);
         assert_eq!((&found[..3], found[3].version), (&keys(&world.source)[..], 1 + i64::from(is_open)), "step {step}");
         assert!(restored.attached);
         assert!(restored.revisions.unwrap().base > served(&world.source).revisions.unwrap().revision(ts(LATER_MS)));

@@ -92,7 +92,8 @@ impl ObjectStore for SteppedStore {
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (Self(store, steps), prefix) = (self.clone(), prefix.cloned());
+        let Self(store, steps) = self.clone();
+        let prefix = prefix.cloned();
         let listing = async move {
             let missed = if steps.step().await { steps.missed.lock().clone() } else { BTreeSet::new() };
             store.list(prefix.as_ref()).try_filter(move |file| ready(!missed.contains(&file.location)))

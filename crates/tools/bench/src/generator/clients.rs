@@ -19,8 +19,11 @@ fn random_value(random: &mut StdRng, bytes: usize) -> Bytes {
 /// Writes every key of the plan, and calls `on_key` after each.
 pub async fn prefill(target: &Target, plan: &Plan, on_key: impl Fn() + Clone + Send + 'static) -> anyhow::Result<()> {
     let writers = run_lanes(PREFILL_PARALLEL.min(plan.keys), |lane| {
-        let (target, on_key) = (target.clone(), on_key.clone());
-        let (keys, bytes, seed) = (plan.keys, plan.value_bytes, plan.seed);
+        let target = target.clone();
+        let on_key = on_key.clone();
+        let keys = plan.keys;
+        let bytes = plan.value_bytes;
+        let seed = plan.seed;
         async move {
             let mut random = StdRng::seed_from_u64(seed ^ (lane << 32));
             for number in (lane..keys).step_by(PREFILL_PARALLEL as usize) {

@@ -33,7 +33,8 @@ impl Etcd {
 
     /// Watches each key on one stream. Returns the written values, once etcd has confirmed every watch.
     pub async fn watch(&self, client: usize, keys: Vec<Bytes>) -> anyhow::Result<Values> {
-        let (count, client) = (keys.len(), Client::new(self.0.of(client)));
+        let count = keys.len();
+        let client = Client::new(self.0.of(client));
         let create = |key| RequestUnion::CreateRequest(pb::WatchCreateRequest { key, ..Default::default() });
         let requests: Vec<_> =
             keys.into_iter().map(|key| pb::WatchRequest { request_union: Some(create(key)) }).collect();
@@ -61,7 +62,8 @@ impl Etcd {
         revision: u64,
         value: Bytes,
     ) -> anyhow::Result<Option<u64>> {
-        let (target, target_union) = (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision.try_into()?)));
+        let target = CompareTarget::Mod.into();
+        let target_union = Some(TargetUnion::ModRevision(revision.try_into()?));
         let compare = vec![pb::Compare { key: key.clone(), target, target_union, ..Default::default() }];
         let success = vec![pb::PutRequest { key, value, ..Default::default() }.into()];
         let response = self.call(client, pb::TxnRequest { compare, success, failure: Vec::new() }).await?;

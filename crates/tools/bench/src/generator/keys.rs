@@ -92,7 +92,8 @@ mod tests {
     use super::*;
 
     fn counts(keys: &Keys) -> [u32; 102] {
-        let (mut counts, mut random) = ([0; 102], StdRng::seed_from_u64(1));
+        let mut counts = [0; 102];
+        let mut random = StdRng::seed_from_u64(1);
         (0..20_000).for_each(|_| counts[keys.draw(&mut random) as usize] += 1);
         counts
     }
@@ -107,7 +108,8 @@ mod tests {
     #[test]
     fn latest_never_draws_a_key_whose_insert_is_in_flight() {
         let keys = Keys::new(100, Distribution::Latest).unwrap();
-        let (first, second) = (keys.begin_insert(), keys.begin_insert());
+        let first = keys.begin_insert();
+        let second = keys.begin_insert();
         keys.end_insert(second);
         assert_eq!(counts(&keys)[100..], [0, 0]);
         keys.end_insert(first);

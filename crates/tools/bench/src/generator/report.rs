@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn abort_share_is_conflicts_over_attempts() {
-        let (mut report, mut sample) = (Report::default(), Report::default());
+        let mut report = Report::default();
+        let mut sample = Report::default();
         for runs in [1, 1, 3] {
             sample.record(Kind::Bank, Duration::from_millis(1), Ok(Execution { hit: true, runs }));
         }

@@ -72,7 +72,8 @@ impl Placement {
 
 /// Counts the keys numbered `0..keys` that sort below `bound`.
 fn numbers_below(keys: u64, bound: &[u8]) -> u64 {
-    let (mut low, mut high) = (0, keys);
+    let mut low = 0;
+    let mut high = keys;
     while low < high {
         let middle = low + (high - low) / 2;
         if key(middle)[..] < *bound { low = middle + 1 } else { high = middle }
@@ -122,7 +123,8 @@ impl Transactions {
             Kind::Bank => {
                 let tenant = random.random_range(0..self.tenants);
                 let [first, end] = [tenant, tenant + 1].map(|tenant| tenant * self.accounts / self.tenants);
-                let (from, count) = (random.random_range(0..end - first), end - first);
+                let from = random.random_range(0..end - first);
+                let count = end - first;
                 Ok(vec![first + from, first + (from + random.random_range(1..count)) % count])
             }
             _ => Ok(vec![keys.draw(random)]),
@@ -147,7 +149,8 @@ impl Transactions {
 
     /// Transfers a random amount between two accounts. Reports a miss if the funds are insufficient.
     pub async fn transfer(&self, from: u64, to: u64, random: &mut StdRng) -> anyhow::Result<Execution> {
-        let (accounts, amount) = ([self.account(from), self.account(to)], random.random_range(1..=MAX_TRANSFER));
+        let accounts = [self.account(from), self.account(to)];
+        let amount = random.random_range(1..=MAX_TRANSFER);
         let runs = AtomicU64::new(0);
         let work = async |txn: Transaction| {
             runs.fetch_add(1, Ordering::Relaxed);
@@ -243,7 +246,8 @@ mod tests {
 
     #[test]
     fn key_pairs_have_the_requested_placement() {
-        let (placement, mut random) = (placement(), StdRng::seed_from_u64(7));
+        let placement = placement();
+        let mut random = StdRng::seed_from_u64(7);
         let mut seen = [false; 40];
         for _ in 0..1_000 {
             let [a, b] = placement.within_a_group(&mut random).unwrap();

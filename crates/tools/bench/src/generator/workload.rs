@@ -81,7 +81,8 @@ impl Workload {
         if let Some(versions) = &self.versions {
             return Ok(versions.compare_and_set(target, client, number, value).await);
         }
-        let (key, started) = (key(number), Instant::now());
+        let key = key(number);
+        let started = Instant::now();
         let found = |count: u64| count > 0;
         let hit = match kind {
             Kind::Rmw => return Ok((started, cas::read_modify_write(target, client, key, value).await)),

@@ -13,8 +13,10 @@ use crate::{Error, Layout, names};
 /// Whether the rest of the file is one flat object that cannot be a row. A nested value may hold the real rows, and a
 /// second object suggests rows with other field names. Reads at most the size of a row.
 pub fn starts_here(input: &mut Input, layout: &Layout, items: &mut Items) -> Result<bool, Error> {
-    let (mut nesting, mut name_start) = (Nesting::default(), 1);
-    let (mut members, mut has_only_fields) = (0_usize, true);
+    let mut nesting = Nesting::default();
+    let mut name_start = 1;
+    let mut members = 0_usize;
+    let mut has_only_fields = true;
     for at in 0..=layout.max_row_bytes {
         let is_closed = at > 0 && !nesting.is_open();
         let Some(byte) = input.peek(at)? else {
@@ -52,7 +54,8 @@ pub fn read(input: &mut Input, layout: &Layout, items: &mut Items) -> Result<(),
     if frame::skip_space(input)?.is_some_and(|byte| byte != b'"') {
         return Err(frame::unexpected(input, "a name in double quotes"));
     }
-    let (line, key) = (input.line(), take(input)?);
+    let line = input.line();
+    let key = take(input)?;
     frame::expect(input, b':')?;
     if !layout.entries && matches!(frame::skip_space(input)?, Some(b'{' | b'[')) {
         return Err(refused(line, "the object is not flat; pass --entries to store nested values as their text"));

@@ -51,7 +51,8 @@ impl Export {
 
 /// Reads the members of a response. Returns true inside its array of keys, and false after its closing brace.
 pub fn seek_keys(input: &mut Input, mut first: bool, items: &mut Items) -> Result<bool, Error> {
-    let (before_keys, mut count_line) = (first, None);
+    let before_keys = first;
+    let mut count_line = None;
     while !frame::accept(input, b'}')? {
         if !std::mem::take(&mut first) {
             frame::expect(input, b',')?;

@@ -83,7 +83,8 @@ pub fn value(input: &mut Input) -> Result<usize, Error> {
     if matches!(skip_space(input)?, None | Some(b',' | b']' | b'}')) {
         return Err(unexpected(input, "a value after the comma or colon"));
     }
-    let (mut nesting, mut end) = (Nesting::default(), 0);
+    let mut nesting = Nesting::default();
+    let mut end = 0;
     while let Some(byte) = input.peek(end)? {
         if !nesting.is_open() && (byte.is_ascii_whitespace() || b",]}".contains(&byte)) {
             return Ok(end);

@@ -153,7 +153,8 @@ fn vote(rows: &[Seen], has_header: bool, line: u64, items: &mut Items) -> Result
             Ok(b',')
         }
         [one, other, ..] => {
-            let (one, other) = (char::from(one), char::from(other));
+            let one = char::from(one);
+            let other = char::from(other);
             Err(refused(line, format!("either {one:?} or {other:?} could separate the columns; pass --delimiter")))
         }
     }

@@ -59,12 +59,14 @@ pub fn locate(records: &[Record], layout: &Layout, items: &mut Items) -> Result<
     if at == 0 {
         return Ok(0);
     }
-    let (first, line) = (records[0].line, records[at].line);
+    let first = records[0].line;
+    let line = records[at].line;
     // Two rows with several cells may be a header and its data.
     let follows_title =
         records[at - 1].is_blank() && records[..at].iter().filter(|record| record.width() > 1).count() < 2;
     if !is_certain && !follows_title {
-        let (near, far) = (first - 1, line - 1);
+        let near = first - 1;
+        let far = line - 1;
         let why =
             format!("the header is either here or on line {line}; pass --skip-lines {near} or --skip-lines {far}");
         return Err(refused(first, why));
@@ -116,7 +118,8 @@ pub fn expiry_columns(header: &Record, columns: [usize; 2]) -> Vec<(usize, Strin
 /// The indexes of the key and value columns.
 pub fn columns(header: Option<&Record>, layout: &Layout) -> Result<[usize; 2], Error> {
     let [key_name, value_name] = layout.names();
-    let (key, value) = (find(header, layout.key.as_ref(), key_name)?, find(header, layout.value.as_ref(), value_name)?);
+    let key = find(header, layout.key.as_ref(), key_name)?;
+    let value = find(header, layout.value.as_ref(), value_name)?;
     match (header, &layout.key, &layout.value, key, value) {
         (Some(header), None, None, Some(1), None) | (Some(header), None, None, None, Some(0)) => Err(refused(
             header.line,

@@ -313,7 +313,8 @@ impl Table {
 
 /// Reads from the first record that is not blank until one is certainly the header, or the lookahead ends.
 fn header_candidates(splitter: &mut Splitter, layout: &Layout) -> Result<Vec<Record>, Error> {
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     while let Some(record) = splitter.read()? {
         if records.is_empty() && record.is_blank() {
             continue;

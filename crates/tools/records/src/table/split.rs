@@ -140,7 +140,8 @@ impl Splitter {
             if state != Quoting::Open {
                 return Ok((end, stray));
             }
-            (from, end) = (end, self.input.line_end(end + 1)?);
+            from = end;
+            end = self.input.line_end(end + 1)?;
         }
     }
 }
@@ -155,7 +156,8 @@ fn stray_quote(text: &[u8]) -> String {
 /// The cells of a complete record, or one more than the limit allows.
 fn unquote(csv: &mut csv_core::Reader, text: &[u8], delimiter: u8) -> Vec<Vec<u8>> {
     let most_cells = memchr::memchr_iter(delimiter, text).count().min(MAX_COLUMNS) + 1;
-    let (mut bytes, mut ends) = (vec![0; text.len() + 1], vec![0; most_cells]);
+    let mut bytes = vec![0; text.len() + 1];
+    let mut ends = vec![0; most_cells];
     let (result, _, written, mut count) = csv.read_record(text, &mut bytes, &mut ends);
     if result == ReadRecordResult::InputEmpty {
         count += csv.read_record(b"\n", &mut bytes[written..], &mut ends[count..]).3;

@@ -81,8 +81,9 @@ struct Work<'a> {
 
 impl Work<'_> {
     fn check(&self, identity: &Identity) -> Result<&Survivor, RecoveryError> {
-        let (plan, root, again) =
-            (self.plan, self.root.display(), "inspect it and plan again, with all surviving nodes");
+        let plan = self.plan;
+        let root = self.root.display();
+        let again = "inspect it and plan again, with all surviving nodes";
         if identity.cluster != plan.old_cluster {
             let why =
                 format!("the plan is for cluster {}, but {root} belongs to {}", plan.old_cluster, identity.cluster);
@@ -105,7 +106,8 @@ impl Work<'_> {
         }
         files::remove(&self.scratch)?;
         durable::create_dir_all(&self.scratch)?;
-        let (new, owner) = (self.scratch.metadata()?, self.root.join(IDENTITY).metadata()?.uid());
+        let new = self.scratch.metadata()?;
+        let owner = self.root.join(IDENTITY).metadata()?.uid();
         if new.uid() != owner {
             return Err(io::Error::other(format!("user {owner} owns the files, so only that user may apply the plan")));
         }
@@ -175,7 +177,8 @@ impl Work<'_> {
     fn install(&self) -> io::Result<()> {
         REPLACED.iter().rev().try_for_each(|name| self.rename(&self.scratch.join(name), &self.root.join(name)))?;
         if !self.root.join(IDENTITY).try_exists()? {
-            let (scratch, old) = (self.scratch.display(), self.old_files.display());
+            let scratch = self.scratch.display();
+            let old = self.old_files.display();
             return Err(io::Error::other(format!("{scratch} was deleted, so use {old} as the data directory")));
         }
         files::remove(&self.scratch)?;

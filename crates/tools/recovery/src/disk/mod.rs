@@ -56,7 +56,8 @@ fn summarize(root: &Path, identity: &Identity, now: PhysicalMs) -> io::Result<In
         files::remove(&replayer.copy_of(group))?;
     }
     let &Identity { cluster, node, store, .. } = identity;
-    let (fingerprint, clock) = (files::fingerprint(root), Timestamp::new(now, 0));
+    let fingerprint = files::fingerprint(root);
+    let clock = Timestamp::new(now, 0);
     Ok(Inspection { cluster, node, store, fingerprint, clock, keyspaces, replicas, faults: replayer.faults })
 }
 

@@ -55,7 +55,9 @@ impl Replayed {
                 self.tables.ingest(table, &self.store)?;
             }
             let committed = prepared.commit()?;
-            (self.state, self.catalog, self.applied) = (committed.state, committed.catalog, committed.applied);
+            self.state = committed.state;
+            self.catalog = committed.catalog;
+            self.applied = committed.applied;
         }
         Ok(())
     }
@@ -78,7 +80,8 @@ impl Replayer {
         [root.join(SCRATCH), root.join(SCRATCH).join(GROUPS)].iter().try_for_each(|dir| create_dir_all(dir))?;
         let env = StoreEnv::new(StoreEnvOptions::default()).map_err(io::Error::other)?;
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
-        let (untrusted, replicas) = (Untrusted::open(root)?, BTreeMap::new());
+        let untrusted = Untrusted::open(root)?;
+        let replicas = BTreeMap::new();
         let mut this = Self { root: root.to_owned(), env, log: None, untrusted, runtime, replicas, faults: Vec::new() };
         this.log = this.tolerate(None, "its Raft log is unusable, so only flushed rows survive", open_log(root))?;
         let uncounted = "its replicas count towards no majority";
@@ -121,7 +124,8 @@ impl Replayer {
             let Some(mut replica) = self.replay_from(&dir, group)? else { continue };
             let mark = self.untrusted.get(group, id);
             if let Some(mark) = mark.filter(|mark| mark.cause != Cause::Damaged || Some(id) != held) {
-                (replica.complete, replica.diverged) = (false, matches!(mark.cause, Cause::Diverged | Cause::Forked));
+                replica.complete = false;
+                replica.diverged = matches!(mark.cause, Cause::Diverged | Cause::Forked);
                 let message = format!("its copy of group {group} was taken out of service: {}", mark.why);
                 self.faults.push(Fault { group: Some(group), message });
             }
@@ -165,12 +169,15 @@ impl Replayer {
         // The copy shares its tables with the original, so a compaction would take space and free none.
         self.env.pause_compactions(&self.copy_of(group), true);
         let (_, fsm) = FsmStateMachine::open(self.env.clone(), &self.copy_of(group), group)?;
-        let (store, state, catalog) = (fsm.store(), fsm.state(), fsm.catalog().borrow().clone());
+        let store = fsm.store();
+        let state = fsm.state();
+        let catalog = fsm.catalog().borrow().clone();
         store.set_gc(GcRules(Vec::new()));
         // A digest reads every block, so a corrupt store never becomes the source of all other replicas.
         store.snapshot().digest(&[], &[]).map_err(io::Error::other)?;
         let applied = Applied::decode(group, store.durable_applied_state().as_deref())?;
-        let (env, tables) = (self.env.clone(), Arc::clone(fsm.tables()));
+        let env = self.env.clone();
+        let tables = Arc::clone(fsm.tables());
         Ok(Replayed { store, env, tables, state, catalog, applied, complete: false, diverged: false })
     }
 
@@ -216,7 +223,8 @@ fn open_log(root: &Path) -> io::Result<NodeLog> {
 
 async fn catch_up(log: &NodeLog, replica: &mut Replayed) -> io::Result<()> {
     let mut log = log.group(replica.applied.group);
-    let (last, mut reader) = (log.get_log_state().await?.last_log_id, log.get_log_reader().await);
+    let last = log.get_log_state().await?.last_log_id;
+    let mut reader = log.get_log_reader().await;
     if last.is_none() && replica.applied.log_id.is_some() {
         return Err(io::Error::new(ErrorKind::NotFound, "it is empty"));
     }

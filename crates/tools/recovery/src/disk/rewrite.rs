@@ -46,7 +46,8 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     state.locks = locks.values().map(|(_, keys)| keys.len() as u64).sum();
 
     // The oracle resumes above the ceiling's whole millisecond.
-    let (restarted, rewritten_at) = (restarted_primaries(&state, plan), Timestamp::new(plan.ceiling.physical(), 1));
+    let restarted = restarted_primaries(&state, plan);
+    let rewritten_at = Timestamp::new(plan.ceiling.physical(), 1);
     if !restarted.is_empty() {
         state.max_commit_ts = rewritten_at;
         // The node would otherwise start with so many flushed files that it refuses writes.
@@ -152,11 +153,14 @@ pub(super) fn keep_newest(
     interval: &Interval,
     at: Timestamp,
 ) -> Result<(), StoreError> {
-    let (snapshot, mut batch, mut rest) = (store.snapshot(), store.batch(), Some(interval.clone()));
+    let snapshot = store.snapshot();
+    let mut batch = store.batch();
+    let mut rest = Some(interval.clone());
     batch.delete_versions(shard, interval);
     batch.commit()?;
     while let Some(keys) = rest.take() {
-        let (mut batch, mut written) = (store.batch(), Ok(()));
+        let mut batch = store.batch();
+        let mut written = Ok(());
         snapshot.scan(shard, &keys, Timestamp::MAX, false, &mut |key, _, version| {
             if batch.bytes() >= BYTES_PER_BATCH {
                 rest = Some(Interval::new(key, keys.end().clone()).expect("the key lies in the interval"));

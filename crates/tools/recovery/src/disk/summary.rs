@@ -21,8 +21,10 @@ use crate::plan::NextIds;
 use crate::text::Key;
 
 pub fn of_replica(replayed: &Replayed, id: ReplicaId, keyspaces: &Keyspaces) -> Result<Replica, ApplyError> {
-    let (state, snapshot) = (&replayed.state, replayed.store.snapshot());
-    let (moves, membership) = (&state.moves, replayed.applied.membership.stored().membership());
+    let state = &replayed.state;
+    let snapshot = replayed.store.snapshot();
+    let moves = &state.moves;
+    let membership = replayed.applied.membership.stored().membership();
     let mut commits = Vec::new();
     let ranges = of_ranges(state, |shard, interval| scan(&snapshot, shard, interval, keyspaces, &mut commits))?;
     let locks = locks(&snapshot, &state.owned)?;
@@ -68,7 +70,8 @@ pub fn of_ranges<E>(
 ) -> Result<Replica, E> {
     let mut replica = Replica::default();
     for one in &state.owned {
-        let (rows, version) = (scan(one.shard, &one.interval)?, one.acquired_version);
+        let rows = scan(one.shard, &one.interval)?;
+        let version = one.acquired_version;
         let moving_to = state.moves.leaving(&one.interval).next().map(|source| source.target);
         replica.owned.push(Owned { rows, route: one.route, version, floor: one.floor_ts, moving_to });
     }
@@ -109,7 +112,9 @@ fn scan(
     keyspaces: &Keyspaces,
     commits: &mut Vec<Commit>,
 ) -> Result<Rows, ApplyError> {
-    let (mut last_commit, mut prefixes, mut decoded) = (None, BTreeMap::new(), Ok(()));
+    let mut last_commit = None;
+    let mut prefixes = BTreeMap::new();
+    let mut decoded = Ok(());
     snapshot.scan(shard, interval, Timestamp::MAX, false, &mut |key, at, _| {
         let fallback = || keyspaces.of_legacy_key(&key)?.prefix.clone();
         if let Some(prefix) = primary_of(&key, keyspaces).map(|(prefix, _)| prefix).or_else(fallback) {
@@ -147,7 +152,8 @@ fn commit(row: RecordRow) -> Result<Option<Commit>, ApplyError> {
 }
 
 fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
-    let (meta, policy) = (catalog.meta()?, catalog.policy());
+    let meta = catalog.meta()?;
+    let policy = catalog.policy();
     let nodes = catalog.nodes().map(|node| KnownNode {
         id: node.id,
         store: node.presence.as_ref().map(|presence| presence.store.0),
@@ -165,7 +171,8 @@ fn of_catalog(catalog: &Catalog) -> Option<CatalogSummary> {
     });
     let handovers = catalog.jobs().filter_map(|job| {
         let drover_catalog::job::Handover { version, terms } = job.handover?;
-        let (history_start, record_horizon) = (terms.history_start, terms.record_horizon);
+        let history_start = terms.history_start;
+        let record_horizon = terms.record_horizon;
         Some(Handover { job: job.id, epoch: job.epoch, version, floor: terms.floor_ts, history_start, record_horizon })
     });
     let users = (catalog.access()?.users.iter())

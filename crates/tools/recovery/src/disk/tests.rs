@@ -33,11 +33,14 @@ fn at(ms: u64) -> Timestamp {
 
 /// Transaction 1 has resolved `a` but not `b`. Transaction 2 has only locked `c`. The voters are changing.
 fn entries() -> Vec<Entry> {
-    let (start_ts, commit_ts, version) = (at(80_000), at(90_000), CatalogVersion::FIRST);
+    let start_ts = at(80_000);
+    let commit_ts = at(90_000);
+    let version = CatalogVersion::FIRST;
     let txn = |id| TxnRef { id: TxnId([id; 16]), attempt: Attempt::default() };
     let prepare = |id, key: &'static str| {
         let mutations = vec![Mutation { key: key.into(), update: TxnUpdate::Put { value: "v".into(), ttl_ms: None } }];
-        let (txn, primary) = (txn(id), "p".into());
+        let txn = txn(id);
+        let primary = "p".into();
         TxnWrite::Prepare(TxnPrepare {
             txn,
             start_ts,
@@ -130,9 +133,12 @@ fn the_uncommitted_tail_survives_with_its_locks_resolved_and_no_log_to_replay() 
 
 #[test]
 fn a_copy_is_compacted_only_on_request_and_rewritten_in_batches() {
-    let (dir, shard, all) = (stopped_node(), ShardId(9), Interval::all());
+    let dir = stopped_node();
+    let shard = ShardId(9);
+    let all = Interval::all();
     let replica = open(dir.path(), GROUP);
-    let (store, value) = (&replica.store, drover_mvcc::Stored::Put { value: vec![7; 1 << 20].into(), expire_at: None });
+    let store = &replica.store;
+    let value = drover_mvcc::Stored::Put { value: vec![7; 1 << 20].into(), expire_at: None };
     for n in 0..30_u8 {
         let mut batch = store.batch();
         batch.put_version(shard, &LogicalKey::plain(vec![n % 10]), at(n.into()), &value).unwrap();
@@ -149,7 +155,9 @@ fn a_copy_is_compacted_only_on_request_and_rewritten_in_batches() {
 
 #[test]
 fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
-    let (source, shard, all) = (stopped_node(), ShardId(1), Interval::all());
+    let source = stopped_node();
+    let shard = ShardId(1);
+    let all = Interval::all();
     let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
     let versions = |replica: &replay::Replayed| {
         replica.store.snapshot().export(RowKind::Version, shard, &all, Timestamp::ZERO, b"", budget).unwrap().rows
@@ -214,10 +222,13 @@ fn the_ceiling_and_horizons_exceed_all_stored_times() {
 #[test]
 fn apply_resumes_after_each_step_and_no_old_member_starts() {
     let dir = stopped_node();
-    let (original, plan, images) = (files::fingerprint(dir.path()), plan_for(dir.path()), RefCell::new(Vec::new()));
+    let original = files::fingerprint(dir.path());
+    let plan = plan_for(dir.path());
+    let images = RefCell::new(Vec::new());
     apply::apply_in_steps(&plan, dir.path(), &|| images.borrow_mut().push(copy(dir.path()))).unwrap();
     let replicas = |root: &Path| inspect(root, PhysicalMs::default()).unwrap().replicas;
-    let (expected, images) = (replicas(dir.path()), images.into_inner());
+    let expected = replicas(dir.path());
+    let images = images.into_inner();
     let mut other = Plan { warnings: Vec::new(), ..plan.clone() };
     other.new_cluster = other.derived_id();
     assert!(images.len() > 12);
@@ -236,10 +247,12 @@ fn apply_resumes_after_each_step_and_no_old_member_starts() {
 #[test]
 fn a_refused_apply_leaves_the_node_as_it_was() {
     let dir = stopped_node();
-    let (root, plan) = (dir.path(), plan_for(dir.path()));
+    let root = dir.path();
+    let plan = plan_for(dir.path());
     let refused = |plan: &Plan, root: &Path, why: &str| {
         let state = || (files::fingerprint(root), files::list(root).unwrap());
-        let (before, message) = (state(), apply(plan, root).unwrap_err().to_string());
+        let before = state();
+        let message = apply(plan, root).unwrap_err().to_string();
         assert!(message.contains(why) && state() == before, "{message}");
     };
     let edited = |edit: fn(&mut Plan)| {
@@ -294,7 +307,8 @@ fn damage_on_a_survivor_is_reported_and_costs_only_what_it_must() {
 #[test]
 fn files_that_were_set_aside_are_used_but_count_towards_no_majority() {
     let (dir, first) = recovered_node();
-    let (untrusted, id) = (Untrusted::open(dir.path()).unwrap(), first.groups[1].replica);
+    let untrusted = Untrusted::open(dir.path()).unwrap();
+    let id = first.groups[1].replica;
     untrusted.mark(GROUP, id, Cause::Diverged, "outvoted").and_then(|()| untrusted.set_aside(GROUP, id)).unwrap();
     let plan = plan_for(dir.path());
     assert_eq!((plan.ranges[0].condition, plan.ranges[0].last_commit), (Condition::Damaged, Some(at(90_000))));

@@ -83,8 +83,10 @@ impl Findings {
 }
 
 pub fn plan(evidence: &Evidence, ranges: &[Range], ceiling: Timestamp) -> Planned {
-    let (known, is_certain) = (evidence.keyspaces(), evidence.is_intact(GroupId::DEFAULT));
-    let (mut planned, mut stored) = (Planned::default(), BTreeSet::new());
+    let known = evidence.keyspaces();
+    let is_certain = evidence.is_intact(GroupId::DEFAULT);
+    let mut planned = Planned::default();
+    let mut stored = BTreeSet::new();
     let found: BTreeSet<_> = ranges
         .iter()
         .flat_map(|range| stored_keys(evidence, range))
@@ -150,8 +152,10 @@ fn decide(keyspace: &mut Keyspace, findings: &Findings, ceiling: Timestamp) -> p
     };
     let (condition, outcome) = report(keyspace, findings, restarts);
     if restarts {
-        (keyspace.state, keyspace.records_until) = (Copying, Timestamp::MAX);
-        (keyspace.history_start, keyspace.switch_ts) = (ceiling, Some(ceiling));
+        keyspace.state = Copying;
+        keyspace.records_until = Timestamp::MAX;
+        keyspace.history_start = ceiling;
+        keyspace.switch_ts = Some(ceiling);
     } else if matches!(keyspace.state, Switching | Paused) {
         keyspace.state = Switching;
         if !is_exact {
@@ -232,7 +236,8 @@ fn detach_if_torn(keyspace: &mut Keyspace, condition: Condition) -> Option<Strin
     let served = keyspace.served.as_mut().filter(|served| is_torn && !served.importing)?;
     let damage = Protocol::named(&served.protocol).detaches_because()?;
     if served.attached {
-        (served.attached, served.epoch) = (false, served.epoch.saturating_add(1));
+        served.attached = false;
+        served.epoch = served.epoch.saturating_add(1);
     }
     let name = &keyspace.name;
     Some(format!(
@@ -242,7 +247,8 @@ fn detach_if_torn(keyspace: &mut Keyspace, condition: Condition) -> Option<Strin
 }
 
 fn served_warning(keyspace: &Keyspace, findings: &Findings, condition: Condition) -> Option<String> {
-    let (name, served) = (&keyspace.name, keyspace.served.as_ref().filter(|_| keyspace.state != Dropping)?);
+    let name = &keyspace.name;
+    let served = keyspace.served.as_ref().filter(|_| keyspace.state != Dropping)?;
     if served.importing {
         return Some(format!(
             "Keyspace {name} stays detached, because no survivor saw its import or restore finish. Drop it and repeat that."

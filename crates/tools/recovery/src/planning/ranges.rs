@@ -44,7 +44,8 @@ pub fn plan(evidence: &Evidence, groups: &[Group], ceiling: Timestamp, next: &mu
     let routes: BTreeMap<&Bytes, &KnownRoute> = routes.map(|route| (&route.start.0, route)).collect();
     let first_data_group = groups.get(1).map_or(GroupId::DEFAULT, |group| group.id);
 
-    let (mut ranges, mut previous) = (Vec::<Range>::new(), None);
+    let mut ranges = Vec::<Range>::new();
+    let mut previous = None;
     for (interval, candidates) in cut(&claims, routes.keys().copied()) {
         let routed = routes.range::<Bytes, _>(..=interval.start()).next_back().map(|(_, route)| route.group);
         let owner =
@@ -75,13 +76,15 @@ fn of_owner<'a>(evidence: &Evidence, group: GroupId, owned: &'a Owned) -> Claim<
         Some(_) | None => (true, format!("group {group} kept its majority")),
     };
     let (history_start, record_horizon) = Default::default();
-    let (rows, version) = (&owned.rows, owned.version);
+    let rows = &owned.rows;
+    let version = owned.version;
     Claim { group, rows, version, floor: owned.floor, is_owned: true, is_intact, reason, history_start, record_horizon }
 }
 
 /// A closed import is a claim if the catalog or the source's release shows its handover.
 fn of_import<'a>(evidence: &Evidence, group: GroupId, import: &'a Import) -> Option<Claim<'a>> {
-    let (rows, closed_in) = (&import.rows, import.closed_in?);
+    let rows = &import.rows;
+    let closed_in = import.closed_in?;
     let handover = evidence.catalog.and_then(|catalog| catalog.handovers.iter().find(|one| one.job == import.job));
     let (version, floor, history_start, record_horizon) = match handover {
         Some(handover) => (handover.version, handover.floor, handover.history_start, handover.record_horizon),

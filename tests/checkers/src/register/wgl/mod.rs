@@ -176,13 +176,15 @@ impl<'a> Search<'a> {
     }
 
     fn unlink(&mut self, at: usize) {
-        let (before, after) = (self.events[at].before, self.events[at].after);
+        let before = self.events[at].before;
+        let after = self.events[at].after;
         self.events[before].after = after;
         self.events[after].before = before;
     }
 
     fn relink(&mut self, at: usize) {
-        let (before, after) = (self.events[at].before, self.events[at].after);
+        let before = self.events[at].before;
+        let after = self.events[at].after;
         self.events[before].after = at;
         self.events[after].before = at;
     }

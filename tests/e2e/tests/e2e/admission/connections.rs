@@ -13,7 +13,8 @@ use super::*;
 async fn idle_connections_leave_descriptors_for_peers_and_storage() {
     let builder = one_node().nodes(2).set("storage.flush_interval_ms", 100);
     let cluster = builder.prepare().unwrap();
-    let (node, script) = (cluster.node(FIRST), cluster.dir().join("few-files"));
+    let node = cluster.node(FIRST);
+    let script = cluster.dir().join("few-files");
     let text = format!("#!/bin/sh\nulimit -n 256 && exec '{}' \"$@\"\n", drover_binary().unwrap().display());
     std::fs::write(&script, text).unwrap();
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -67,8 +67,10 @@ async fn every_kind_of_request_completes_through_every_node_when_one_message_fil
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_delay_large_responses_only() {
     let cluster = small_budget().start().await.unwrap();
-    let (node, client) = (cluster.node(FIRST), client_of(&cluster, FIRST).await);
-    let (admin, value) = (node.admin_address(), Bytes::from(vec![7; MIB]));
+    let node = cluster.node(FIRST);
+    let client = client_of(&cluster, FIRST).await;
+    let admin = node.admin_address();
+    let value = Bytes::from(vec![7; MIB]);
     transfer(&client, Load::Put, &value).await;
     let unread = get_without_reading(node);
     wait_metric(&admin, "drover_inflight_bytes{pool=\"responses\"}", |bytes| bytes >= MIB as u64).await;
@@ -84,7 +86,8 @@ async fn unread_responses_delay_large_responses_only() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_exhausts_the_budget_without_reading_is_disconnected() {
     let cluster = small_budget().set("server.slow_client_timeout_ms", 300).start().await.unwrap();
-    let (node, client) = (cluster.node(FIRST), client_of(&cluster, FIRST).await);
+    let node = cluster.node(FIRST);
+    let client = client_of(&cluster, FIRST).await;
     let value = Bytes::from(vec![7; MIB]);
     transfer(&client, Load::Put, &value).await;
     assert!(!tokio::time::timeout(TIMEOUT, get_without_reading(node)).await.unwrap().unwrap());
@@ -94,7 +97,8 @@ async fn a_client_that_exhausts_the_budget_without_reading_is_disconnected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_does_not_fit_is_refused_definitely() {
     let cluster = small_budget().nodes(2).start().await.unwrap();
-    let (node, value) = (cluster.node(FIRST), Bytes::from(vec![7; 2 * MIB]));
+    let node = cluster.node(FIRST);
+    let value = Bytes::from(vec![7; 2 * MIB]);
     let builder = Client::builder().endpoints([node.grpc_address()]).only_these_endpoints();
     let once = builder.retry(RetryPolicy::never()).deadline(TIMEOUT).connect().await.unwrap();
     let mut kv = KvClient::new(endpoint(node).connect_lazy());
@@ -102,7 +106,8 @@ async fn a_request_that_does_not_fit_is_refused_definitely() {
     cluster.node(NodeId(2)).kill().unwrap();
     let options = Some(v1::Options { idempotency_key: "id".into(), not_after: u64::MAX, ..Default::default() });
     let put = v1::PutRequest { key: "k".into(), value: value.clone(), ttl_ms: 0, options };
-    let (mut first, stuck) = (kv.clone(), put.clone());
+    let mut first = kv.clone();
+    let stuck = put.clone();
     tokio::spawn(async move { first.put(stuck).await });
     wait_metric(&node.admin_address(), "drover_inflight_bytes", |bytes| bytes >= MIB as u64).await;
     let unary = drover_wire::status_to_error(&kv.put(put).await.unwrap_err());

@@ -10,7 +10,8 @@ pub fn find<'a>(output: &'a str, fragment: &str) -> Option<&'a str> {
 /// What follows the longest match at the start of `text`.
 fn strip<'a>(text: &'a str, fragment: &str) -> Option<&'a str> {
     let Some((literal, rest)) = fragment.split_once('{') else { return text.strip_prefix(fragment) };
-    let (text, rest) = (text.strip_prefix(literal)?, rest.split_once('}').unwrap().1);
+    let text = text.strip_prefix(literal)?;
+    let rest = rest.split_once('}').unwrap().1;
     let longest = text.find(['`', '\n']).unwrap_or(text.len());
     (0..=longest).rev().find_map(|end| strip(text.get(end..)?, rest))
 }

@@ -27,7 +27,9 @@ struct Symptom<'a> {
 /// Runs the lines of one cluster.
 async fn run(header: &str, lines: impl Iterator<Item = &str>) {
     let mut site = Site::start(header).await;
-    let (mut probe, mut symptoms, mut advised) = ("", Vec::new(), Vec::new());
+    let mut probe = "";
+    let mut symptoms = Vec::new();
+    let mut advised = Vec::new();
     for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (action, rest) = line.split_once(' ').unwrap_or((line, ""));
         match action {

@@ -32,7 +32,8 @@ impl Drop for Background {
 impl Site {
     /// `header` is a name and the options that the table lists.
     pub async fn start(header: &str) -> Self {
-        let (mut options, mut is_distant) = (BTreeMap::new(), false);
+        let mut options = BTreeMap::new();
+        let mut is_distant = false;
         let mut builder = Cluster::builder().nodes(1).data_groups(1);
         for word in header.split(' ').skip(1) {
             builder = match word.split_once('=').unwrap_or((word, "")) {
@@ -74,7 +75,8 @@ impl Site {
     }
 
     fn command(&self, line: &str) -> Command {
-        let (mut shell, cluster) = (Command::new("bash"), &self.cluster);
+        let mut shell = Command::new("bash");
+        let cluster = &self.cluster;
         let path =
             format!("{}:{}", drover_binary().unwrap().parent().unwrap().display(), std::env::var("PATH").unwrap());
         shell.args(["--norc", "-euo", "pipefail", "-c", line]).current_dir(cluster.dir()).stdin(Stdio::null());
@@ -112,7 +114,8 @@ impl Site {
     /// Runs a command from a message. `values` replace its placeholders, as in `REPO=backups SIZE=1GiB`.
     pub async fn follow(&mut self, printed: &str, values: &str) {
         let values = BTreeMap::from_iter(values.split_whitespace().map(|pair| pair.split_once('=').unwrap()));
-        let (mut words, mut previous) = (Vec::new(), "");
+        let mut words = Vec::new();
+        let mut previous = "";
         for word in printed.split(' ') {
             words.push(*values.get(&*format!("{previous}:{word}")).or(values.get(word)).unwrap_or(&word));
             previous = word;

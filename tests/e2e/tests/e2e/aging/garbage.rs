@@ -14,8 +14,9 @@ use crate::upgrade::{OWN_VERSION, cluster_version};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_string_that_is_set_again_and_again_leaves_no_pages() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (mut client, native, set) =
-        (redis.client(1).await, redis.native().await, format!("SET k {}", "v".repeat(100_000)));
+    let mut client = redis.client(1).await;
+    let native = redis.native().await;
+    let set = format!("SET k {}", "v".repeat(100_000));
     cluster_version(&native, OWN_VERSION).await;
     native.set_keyspace_quota("redis", Some(8 << 20), "test").await.unwrap();
     let rows = Interval::prefix(head_key("k"));
@@ -39,7 +40,8 @@ async fn a_string_that_is_set_again_and_again_leaves_no_pages() {
 #[ignore = "deep tier"]
 async fn an_expired_hash_goes_without_a_walk_even_after_a_renewal_and_a_restart() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (mut client, native) = (redis.client(1).await, redis.native().await);
+    let mut client = redis.client(1).await;
+    let native = redis.native().await;
     cluster_version(&native, OWN_VERSION).await;
     // The walk takes several turns for these.
     for batch in 0..200 {
@@ -63,7 +65,8 @@ async fn a_lifecycle_rule_aborts_the_old_uploads_of_its_prefix() {
     const RULE: &str = "<Rule><ID>old</ID><Filter><Prefix>tmp/</Prefix></Filter><Status>Enabled</Status>\
         <AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>";
     let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).set("oracle.max_clock_step_ms", "1day")).await;
-    let (client, native) = (s3.client(1), s3.native().await);
+    let client = s3.client(1);
+    let native = s3.native().await;
     cluster_version(&native, OWN_VERSION).await;
     client.put("/box", "").await;
     let put = async |rule: &str| {
@@ -93,7 +96,8 @@ async fn a_lifecycle_rule_aborts_the_old_uploads_of_its_prefix() {
     assert!(parts.header("x-amz-abort-rule-id") == "old" && parts.header("x-amz-abort-date").ends_with("00:00:00 GMT"));
 
     // Each upload has a row for its part, and two chunks.
-    let (data, node) = (Interval::prefix(&b"\0\0d"[..]), s3.cluster.node(NodeId(1)));
+    let data = Interval::prefix(&b"\0\0d"[..]);
+    let node = s3.cluster.node(NodeId(1));
     wait_rows(&native, data.clone(), 6, 3 * TIMEOUT).await;
     for hours in [17, 34, 51] {
         node.shift_clock(hours * 3_600_000);

@@ -53,7 +53,8 @@ async fn repeat(cluster: &Cluster, client: &Client, lines: Vec<&str>, count: usi
 
 /// The first run may pay in full. Of the others, some may coincide with a port's background work.
 async fn keys_read(cluster: &Cluster, client: &Client, case: &str) -> u64 {
-    let (steps, mut counts) = (case.split_once(": ").unwrap().1.replace('~', PAD), Vec::new());
+    let steps = case.split_once(": ").unwrap().1.replace('~', PAD);
+    let mut counts = Vec::new();
     for _ in 0..4 {
         let before = metric(cluster, "drover_replica_scanned_keys_total").await;
         run(cluster, client, &steps).await;
@@ -63,7 +64,9 @@ async fn keys_read(cluster: &Cluster, client: &Client, case: &str) -> u64 {
 }
 
 async fn compare(cluster: &Cluster, client: &Client, api: &str) {
-    let (cases, mut fresh, mut report) = (lines(api, "case"), Vec::new(), Vec::new());
+    let cases = lines(api, "case");
+    let mut fresh = Vec::new();
+    let mut report = Vec::new();
     repeat(cluster, client, lines(api, "live"), LIVE).await;
     for case in &cases {
         fresh.push(keys_read(cluster, client, case).await);

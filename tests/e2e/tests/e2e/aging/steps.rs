@@ -23,7 +23,8 @@ pub async fn run(cluster: &Cluster, native: &drover_client::Client, steps: &str)
 }
 
 async fn run_one(cluster: &Cluster, native: &drover_client::Client, step: &str) -> String {
-    let (node, dialer) = (cluster.node(NodeId(1)), cluster.dialer());
+    let node = cluster.node(NodeId(1));
+    let dialer = cluster.dialer();
     let (api, rest) = step.split_once(' ').unwrap();
     let (first, second) = rest.split_once(' ').unwrap_or((rest, ""));
     let http = async |address: String, method: &str, url: &str, body: &str| {

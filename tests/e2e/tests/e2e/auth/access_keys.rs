@@ -82,7 +82,8 @@ impl Site {
     async fn start(builder: ClusterBuilder) -> Self {
         let aws = Aws::of(S3::start(builder.data_groups(1).with_tls().aws()).await.cluster);
         aws.wait_serving().await;
-        let (cli, root) = (Cli::of(&aws.cluster), as_user(&aws.cluster, 1, "root").await);
+        let cli = Cli::of(&aws.cluster);
+        let root = as_user(&aws.cluster, 1, "root").await;
         create(&root, "shop", &[Grant::ReadIn, Grant::WriteIn].map(|grant| grant("*".into(), "shop".into()))).await;
         let key = serde_json::from_value(cli.json("access-key create shop --ttl 1d").await).unwrap();
         Self { cluster: aws.cluster, cli, root, key }
@@ -113,16 +114,19 @@ impl Site {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     let site = Site::start(Cluster::builder().nodes(1)).await;
-    let (Site { cluster, cli, root, key }, as_root) = (&site, site.s3(1, Some("root")));
+    let Site { cluster, cli, root, key } = &site;
+    let as_root = site.s3(1, Some("root"));
     for (path, body) in [("/shop", ""), ("/bank", ""), ("/shop/a", "paid"), ("/bank/a", "gold")] {
         as_root.put(path, body).await;
     }
-    let (url, token) = (key.link("/shop/a"), root.create_token("shop", DAY).await.unwrap());
+    let url = key.link("/shop/a");
+    let token = root.create_token("shop", DAY).await.unwrap();
     assert_eq!(site.get(1, &url).await.text(), "paid");
     assert_eq!(site.get(1, "/shop/a").await.code(), "AccessDenied");
 
     // Not even the holder of the cluster key can use a token's row as an access key.
-    let (id, file) = (format!("DRVK{}", token.id), fs::read(cluster.certs().dir().join("cluster.key")).unwrap());
+    let id = format!("DRVK{}", token.id);
+    let file = fs::read(cluster.certs().dir().join("cluster.key")).unwrap();
     let secret = hex(&hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &file[..64]), id.as_bytes()).as_ref()[..20]);
     for (url, code) in [
         (url.replace("/a?", "/b?"), "SignatureDoesNotMatch"),
@@ -138,7 +142,8 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     assert_eq!(outcome(as_bearer(cluster, 1, &as_token).await), "UNAUTHENTICATED");
 
     let sqs = Http::new(cluster.certs().dialer(None), &cluster.node(NodeId(1)).aws_address());
-    let (form, headers) = ("Action=ListQueues", [("host", "h"), ("content-type", FORM)]);
+    let form = "Action=ListQueues";
+    let headers = [("host", "h"), ("content-type", FORM)];
     let list = key.presign("sqs", "POST", "/", &sha256(form));
     sqs.ok("POST", &list, &headers, form).await;
     let changed = sqs.send("POST", &list, &headers, "Action=CreateQueue&QueueName=shop").await;
@@ -155,7 +160,8 @@ async fn a_presigned_url_works_only_unchanged_and_until_its_key_is_revoked() {
     cli.text(&format!("access-key revoke {}", key.id)).await;
     site.wait_code(1, &url, "InvalidAccessKeyId").await;
     assert_eq!(sqs.send("POST", &list, &headers, form).await.code(), "InvalidClientTokenId");
-    let (log, cluster_key) = (cluster.node(NodeId(1)).log(), str::from_utf8(&file[..64]).unwrap());
+    let log = cluster.node(NodeId(1)).log();
+    let cluster_key = str::from_utf8(&file[..64]).unwrap();
     assert!(log.contains(&key.id) && !log.contains(&key.secret) && !log.contains(cluster_key));
 }
 
@@ -181,7 +187,8 @@ async fn links_expire_by_cluster_time_on_a_node_whose_clock_is_wrong() {
 async fn a_link_of_version_2_works_only_if_all_that_has_an_effect_is_signed() {
     const MISMATCH: &str = "SignatureDoesNotMatch";
     let site = Site::start(Cluster::builder().nodes(1).set("s3.domains", "s3.test")).await;
-    let (as_root, anonymous) = (site.s3(1, Some("root")), site.s3(1, None));
+    let as_root = site.s3(1, Some("root"));
+    let anonymous = site.s3(1, None);
     as_root.put("/shop", "").await;
     let signature = site.key.sign_version_2("PUT\n\na/b\n9999999999\nx-amz-meta-a:1\n/shop/a%20b");
     let put = format!("/shop/a%20b?content-type=a%2Fb&x-amz-meta-a=1&{signature}");
@@ -225,8 +232,10 @@ async fn a_link_of_version_2_works_only_if_all_that_has_an_effect_is_signed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_bodies_do_not_delay_the_first_request_of_another_connection() {
     let Site { cluster, key, .. } = Site::start(Cluster::builder().nodes(1)).await;
-    let (dialer, address) = (cluster.certs().dialer(None), cluster.node(NodeId(1)).aws_address());
-    let (url, mut unfinished) = (key.presign("sqs", "POST", "/", "wrong"), Vec::new());
+    let dialer = cluster.certs().dialer(None);
+    let address = cluster.node(NodeId(1)).aws_address();
+    let url = key.presign("sqs", "POST", "/", "wrong");
+    let mut unfinished = Vec::new();
     for bytes in [16 << 20, 64 << 10].repeat(33) {
         let mut stream = dialer.open(&address, drover_tls::Protocol::Http).await.unwrap();
         let head = format!(
@@ -240,7 +249,8 @@ async fn unfinished_bodies_do_not_delay_the_first_request_of_another_connection(
         stream.write_all(b"A").await.unwrap();
         unfinished.push(stream);
     }
-    let (sqs, headers) = (Http::new(dialer, &address), [("host", "h"), ("content-type", FORM)]);
+    let sqs = Http::new(dialer, &address);
+    let headers = [("host", "h"), ("content-type", FORM)];
     let send = format!("Action=SendMessage&QueueUrl=shop&MessageBody={}", "%76".repeat(100_000));
     for form in ["Action=CreateQueue&QueueName=shop", &send] {
         sqs.ok("POST", &key.presign("sqs", "POST", "/", &sha256(form)), &headers, form).await;
@@ -254,7 +264,8 @@ async fn an_access_key_survives_a_restore_and_a_recovery_also_keeps_quotas_and_t
     for (path, body) in [("/shop", ""), ("/shop/a", "paid")] {
         old.s3(1, Some("root")).put(path, body).await;
     }
-    let ((to, restore), url) = (super::tokens::encrypted_repository(&old.cluster), old.key.link("/shop/a"));
+    let (to, restore) = super::tokens::encrypted_repository(&old.cluster);
+    let url = old.key.link("/shop/a");
     old.cli.json(&format!("backup create {to} --with-tokens")).await;
     new.root.delete_user("shop").await.unwrap();
     let restored = new.cli.run(&format!("{restore} --with-tokens")).await;
@@ -276,7 +287,8 @@ async fn an_access_key_survives_a_restore_and_a_recovery_also_keeps_quotas_and_t
 #[tokio::test(flavor = "multi_thread")]
 async fn an_access_key_expires_and_is_announced_extended_and_exported_like_a_token() {
     let site = Site::start(Cluster::builder().nodes(1)).await;
-    let (Site { cli, root, key, .. }, id) = (&site, &site.key.id);
+    let Site { cli, root, key, .. } = &site;
+    let id = &site.key.id;
     assert_eq!(cli.json("access-key list").await["access_keys"][0]["id"], **id);
     assert_eq!(root.tokens().await.unwrap(), []);
     let exported = root.export_access_with_tokens().await.unwrap();
@@ -299,7 +311,9 @@ async fn an_access_key_expires_and_is_announced_extended_and_exported_like_a_tok
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_the_cluster_key_refuses_access_keys_and_says_so_until_it_gets_the_file() {
     let site = Site::start(Cluster::builder().nodes(2)).await;
-    let (node, own, url) = (site.cluster.node(NodeId(2)), site.cluster.dir().join("own"), site.key.link("/"));
+    let node = site.cluster.node(NodeId(2));
+    let own = site.cluster.dir().join("own");
+    let url = site.key.link("/");
     let copy = |name| _ = fs::copy(site.cluster.certs().dir().join(name), own.join(name)).unwrap();
     fs::create_dir(&own).unwrap();
     ["ca.crt", "node.crt", "node.key"].into_iter().for_each(copy);
@@ -329,7 +343,8 @@ async fn a_node_without_the_cluster_key_refuses_access_keys_and_says_so_until_it
 fn boto3_signs_for_all_three_protocols_as_root() {
     confined(async {
         let Site { cluster, root, key, .. } = Site::start(Cluster::builder().nodes(1)).await;
-        let (mut python, node) = (program("boto3"), cluster.node(NodeId(1)));
+        let mut python = program("boto3");
+        let node = cluster.node(NodeId(1));
         let token = root.create_token("shop", DAY).await.unwrap().token;
         python.env("AWS_EC2_METADATA_DISABLED", "true").arg(script("aws/with_access_key.py"));
         python.arg(cluster.certs().dir()).args([node.s3_address(), node.aws_address(), key.id, key.secret, token]);
@@ -354,8 +369,8 @@ async fn each_chunk_and_the_trailer_of_a_signed_body_are_verified() {
         ("x-amz-decoded-content-length", "9"),
         ("x-amz-trailer", "x-amz-checksum-crc32"),
     ];
-    let (names, lines) =
-        (signed.map(|one| one.0).join(";"), signed.map(|one| format!("{}:{}\n", one.0, one.1)).concat());
+    let names = signed.map(|one| one.0).join(";");
+    let lines = signed.map(|one| format!("{}:{}\n", one.0, one.1)).concat();
     let seed = sign("", sha256(&format!("PUT\n/shop/k\n\n{lines}\n{names}\n{MODE}")));
     let chunk = |previous: &str, data| sign("-PAYLOAD", [previous, &sha256(""), &sha256(data)].join("\n"));
     let first = chunk(&seed, "123456789");
@@ -366,7 +381,8 @@ async fn each_chunk_and_the_trailer_of_a_signed_body_are_verified() {
          x-amz-trailer-signature:{end}\r\n\r\n"
     );
     let proof = format!("AWS4-HMAC-SHA256 Credential={}/{scope},SignedHeaders={names},Signature={seed}", site.key.id);
-    let (client, headers) = (site.s3(1, None), [&signed[..], &[("authorization", &proof)]].concat());
+    let client = site.s3(1, None);
+    let headers = [&signed[..], &[("authorization", &proof)]].concat();
     for (from, to) in [("123456789", "987654321"), (&last, &first), (&end, "")] {
         assert_eq!(
             client.send("PUT", "/shop/k", &headers, body.replace(from, to)).await.code(),

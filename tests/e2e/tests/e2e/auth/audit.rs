@@ -51,16 +51,17 @@ async fn deletions_and_failed_logins_of_every_port_reach_the_file() {
     let path = dir.path().join("audit.json");
     let cluster = with_all_ports(logging_to(&path)).with_tls().start_alone(None).await.unwrap();
     wait_all_serving(&cluster).await;
-    let (node, root) = (cluster.node(NodeId(1)), as_user(&cluster, 1, "root").await);
+    let node = cluster.node(NodeId(1));
+    let root = as_user(&cluster, 1, "root").await;
     root.create_user("ada", &["admin"]).await.unwrap();
     root.create_user("eve", &["monitor"]).await.unwrap();
     let [ada, eve, nobody] = [Some("ada"), Some("eve"), None].map(|user| cluster.certs().dialer(user));
 
-    let (aws, s3) =
-        (AwsClient::new(ada.clone(), &node.aws_address()), HttpClient::new(ada.clone(), &node.s3_address()));
+    let aws = AwsClient::new(ada.clone(), &node.aws_address());
+    let s3 = HttpClient::new(ada.clone(), &node.s3_address());
     create_table(&aws, table("orders", &[("k", "S")])).await;
-    let (queue, orders) =
-        (sqs(&aws, "CreateQueue", json!({"QueueName": "jobs"})).await, json!({"TableName": "orders"}));
+    let queue = sqs(&aws, "CreateQueue", json!({"QueueName": "jobs"})).await;
+    let orders = json!({"TableName": "orders"});
     s3.put("/files", "").await;
     AwsClient::new(eve, &node.aws_address()).sqs("PurgeQueue", queue.clone()).await.unwrap_err();
     dynamodb(&aws, "DeleteTable", orders.clone()).await;
@@ -131,7 +132,9 @@ async fn range_deletes_safeguards_denials_and_new_certificate_files_leave_events
     let path = dir.path().join("audit.json");
     let cluster = with_all_ports(logging_to(&path)).with_tls().start_alone(None).await.unwrap();
     wait_all_serving(&cluster).await;
-    let (node, root, cli) = (cluster.node(NodeId(1)), as_user(&cluster, 1, "root").await, Cli::of(&cluster));
+    let node = cluster.node(NodeId(1));
+    let root = as_user(&cluster, 1, "root").await;
+    let cli = Cli::of(&cluster);
     root.create_user("ada", &["admin"]).await.unwrap();
     root.create_user("eve", &["operator"]).await.unwrap();
     let [ada, eve] = ["ada", "eve"].map(|user| cluster.certs().dialer(Some(user)));
@@ -154,7 +157,8 @@ async fn range_deletes_safeguards_denials_and_new_certificate_files_leave_events
         etcd.call(request).await.unwrap();
     }
 
-    let (aws, s3) = (AwsClient::new(ada.clone(), &node.aws_address()), HttpClient::new(ada, &node.s3_address()));
+    let aws = AwsClient::new(ada.clone(), &node.aws_address());
+    let s3 = HttpClient::new(ada, &node.s3_address());
     let cors = "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>GET</AllowedMethod>\
                 </CORSRule></CORSConfiguration>";
     s3.put("/files", "").await;
@@ -237,7 +241,8 @@ async fn the_file_continues_after_a_rotation_a_failure_and_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.json");
     let cluster = logging_to(&path).start_alone(None).await.unwrap();
-    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
     let event = async |actor: &str| {
         cli.text(&format!("--actor {actor} compat show")).await;
         wait_line(&path, json!({"actor": actor})).await
@@ -263,11 +268,13 @@ async fn the_file_continues_after_a_rotation_a_failure_and_a_restart() {
 #[ignore = "deep tier"]
 async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, pipe) = (dir.path().join("audit.json"), dir.path().join("pipe"));
+    let path = dir.path().join("audit.json");
+    let pipe = dir.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
     let mut redis = Redis::of(logging_to(&path).redis().with_tls().start_alone(None).await.unwrap());
     redis.wait_serving().await;
-    let (root, dialer) = (as_user(&redis.cluster, 1, "root").await, redis.cluster.dialer());
+    let root = as_user(&redis.cluster, 1, "root").await;
+    let dialer = redis.cluster.dialer();
     // More events than the catalog keeps, even if the first write took some.
     let flush = async |_| {
         let mut client = dial(&dialer, &redis.address(1)).await;
@@ -278,8 +285,8 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     futures::future::join_all((0..32).map(flush)).await;
     assert_eq!(root.audit_events(10_000).await.unwrap()[0].seq, 1, "the other events stay");
     root.create_user("ada", &["monitor"]).await.unwrap();
-    let (token, mut client) =
-        (root.create_token("ada", DAY).await.unwrap().token, dial(&dialer, &redis.address(1)).await);
+    let token = root.create_token("ada", DAY).await.unwrap().token;
+    let mut client = dial(&dialer, &redis.address(1)).await;
     for user in 0..50 {
         text(&mut client, "AUTH wrong").await;
         text(&mut client, &format!("AUTH {}", unknown_token(&token, &format!("u{user}")))).await;
@@ -291,7 +298,8 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
     wait_line(&path, json!({"action": "gap", "subject": "node", "count": 41})).await;
     let lines = [first, wait_line(&path, json!({"action": "gap", "subject": "cluster"})).await].concat();
     let gaps = lines.iter().filter(|line| line["action"] == "gap" && line["subject"] == "cluster");
-    let (lost, all) = (gaps.map(|gap| gap["count"].as_u64().unwrap()).sum::<u64>(), numbers(&lines));
+    let lost = gaps.map(|gap| gap["count"].as_u64().unwrap()).sum::<u64>();
+    let all = numbers(&lines);
     assert_eq!(lost + all.len() as u64, all[all.len() - 1]);
 
     // A new node reads the whole log from the leader.
@@ -304,9 +312,10 @@ async fn a_stuck_collector_stops_no_request_and_learns_what_it_lost() {
 async fn deletions_make_no_space_for_failed_http_calls() {
     let redis = Redis::of(Cluster::builder().redis().with_tls().start_alone(None).await.unwrap());
     redis.wait_serving().await;
-    let (cluster, address) = (&redis.cluster, redis.cluster.node(NodeId(1)).admin_address());
-    let (root, anonymous) =
-        (as_user(cluster, 1, "root").await, HttpClient::new(cluster.certs().dialer(None), &address));
+    let cluster = &redis.cluster;
+    let address = redis.cluster.node(NodeId(1)).admin_address();
+    let root = as_user(cluster, 1, "root").await;
+    let anonymous = HttpClient::new(cluster.certs().dialer(None), &address);
     let mut client = dial(&cluster.dialer(), &redis.address(1)).await;
     for _ in 0..30 {
         assert_eq!(anonymous.send("POST", "/_cluster_compat_version/freeze", &[], "").await.status, 401);
@@ -327,7 +336,8 @@ async fn new_directories_are_closed_to_other_users_and_an_open_one_gets_a_warnin
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
     };
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
-    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
     assert_eq!(["", "raftlog", "groups", "snapshots"].map(|name| mode(&node.data_dir().join(name))), [0o700; 4]);
     let back_up = async |path: &Path| {
         let result = cli.run(&format!("backup create {}", path.display())).await;

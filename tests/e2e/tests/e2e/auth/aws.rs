@@ -105,7 +105,8 @@ impl Walk {
     async fn start() -> Self {
         let aws =
             Aws::start(Cluster::builder().nodes(1).data_groups(1).with_tls().set("aws.echo_protections", true)).await;
-        let (native, mut grants) = (as_user(&aws.cluster, 1, "root").await, read_write("").to_vec());
+        let native = as_user(&aws.cluster, 1, "root").await;
+        let mut grants = read_write("").to_vec();
         for keyspace in ["dynamodb", "sqs"] {
             grants.extend(["r", "b", "exact\0"].map(|prefix| Grant::ReadIn(keyspace.into(), prefix.into())));
             grants.extend(["w", "b"].map(|prefix| Grant::WriteIn(keyspace.into(), prefix.into())));
@@ -162,7 +163,8 @@ impl Walk {
         };
         let members = members.replace("$FIRST", name);
         let call = async |client: &AwsClient, name: &str| {
-            let (url, key) = ("https://localhost/123456789012/$N", r#"{"k":{"S":"a"}}"#);
+            let url = "https://localhost/123456789012/$N";
+            let key = r#"{"k":{"S":"a"}}"#;
             let values = [("$ARN", arn), ("$URL", url), ("$K", key), ("$N", name), ("$R", &receipt)];
             let body = values.iter().fold(format!("{{{members}}}"), |body, (from, to)| body.replace(from, to));
             client.call(service, operation, body.into()).await
@@ -210,7 +212,8 @@ async fn lists_show_only_granted_names_and_each_request_needs_a_current_token_ov
     for name in ["exact", "exactly", "other", "written"] {
         tokio::join!(walk.create(Service::DynamoDb, name), walk.create(Service::Sqs, name));
     }
-    let (names, address) = (["exact", "written"], walk.aws.address(1));
+    let names = ["exact", "written"];
+    let address = walk.aws.address(1);
     assert_eq!(dynamodb(&walk.user, "ListTables", json!({})).await["TableNames"], json!(names));
     for (name, count) in names.into_iter().zip([1, 0]) {
         let reply = dynamodb(&walk.user, "DescribeTable", json!({"TableName": name})).await;

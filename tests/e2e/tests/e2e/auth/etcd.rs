@@ -128,8 +128,8 @@ async fn every_method_and_every_nested_branch_needs_its_grants() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_a_password_and_a_stranger_is_refused_before_its_request_is_read() {
     let (etcd, root) = start().await;
-    let (token, anonymous) =
-        (root.create_token("owner", DAY).await.unwrap(), dial(&etcd.cluster.certs().dialer(None), &etcd.address(1)));
+    let token = root.create_token("owner", DAY).await.unwrap();
+    let anonymous = dial(&etcd.cluster.certs().dialer(None), &etcd.address(1));
     let stale = anonymous.clone().with_metadata("token", "stale".parse().unwrap());
     let login = |name: &str, password: &str| {
         stale.call(pb::AuthenticateRequest { name: name.into(), password: password.into() })

@@ -13,7 +13,8 @@ async fn a_user_has_its_own_feeds_within_its_grants_and_up_to_a_limit() {
     create(&root, "ada", &[Grant::Read("a/".into())]).await;
     create(&root, "bob", &[Grant::Read("b/".into())]).await;
     root.create_user("operator", &["operator"]).await.unwrap();
-    let (ada, bob) = (as_user(&cluster, 1, "ada").await, as_user(&cluster, 1, "bob").await);
+    let ada = as_user(&cluster, 1, "ada").await;
+    let bob = as_user(&cluster, 1, "bob").await;
     let operator = as_user(&cluster, 1, "operator").await;
 
     assert_eq!(outcome(ada.feed(query("f", "b/")).await), "PERMISSION_DENIED");
@@ -88,7 +89,9 @@ async fn a_feed_without_an_owner_passes_to_the_first_user_who_opens_its_range() 
         let token = anyone.create_token(name, DAY).await.unwrap().token;
         connect(&cluster, 1, Client::builder().token(token)).await.unwrap()
     };
-    let (ada, bob, eve) = (user("ada", "a/").await, user("bob", "a/").await, user("eve", "e/").await);
+    let ada = user("ada", "a/").await;
+    let bob = user("bob", "a/").await;
+    let eve = user("eve", "e/").await;
     assert_eq!(outcome(eve.feed(query("f", "a/")).await), "PERMISSION_DENIED");
     assert!(eve.feed(query("f", "e/")).await.unwrap().is_new());
 

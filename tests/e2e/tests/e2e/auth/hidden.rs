@@ -31,7 +31,8 @@ async fn route_of(root: &Client, key: &'static str) -> drover_client::Route {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the_audit_log() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).with_tls().start().await.unwrap();
-    let (root, cli) = (as_user(&cluster, 1, "root").await, Cli::of(&cluster));
+    let root = as_user(&cluster, 1, "root").await;
+    let cli = Cli::of(&cluster);
     all_can_move(&root).await;
     create(&root, "mona", &[Grant::Read("open/".into())]).await;
     create(&root, "writer", &[Grant::Write("session:".into())]).await;
@@ -43,10 +44,12 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
         split(&root, key).await;
     }
     cli.json("kv delete-range --prefix session:z-s3cr3t").await;
-    let (mona, writer) = (as_user(&cluster, 1, "mona").await, as_user(&cluster, 1, "writer").await);
+    let mona = as_user(&cluster, 1, "mona").await;
+    let writer = as_user(&cluster, 1, "writer").await;
 
     // The masked routes are the real ones, in their order.
-    let (real, masked) = (root.routes().await.unwrap().routes, mona.routes().await.unwrap().routes);
+    let real = root.routes().await.unwrap().routes;
+    let masked = mona.routes().await.unwrap().routes;
     assert!(real.iter().map(|route| route.route_id).eq(masked.iter().map(|route| route.route_id)));
     assert!(
         masked.windows(2).all(|pair| pair[0].start < pair[1].start && pair[0].end.as_ref() == Some(&pair[1].start))
@@ -70,8 +73,10 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
         hottest.statistics.and_then(|statistics| statistics.hot_key).ok_or("none")
     });
     assert!(!format!("{:?}", hot.await.unwrap()).contains(SECRET));
-    let (left, right) = (route_of(&root, "session:b").await, route_of(&root, "session:n").await);
-    let (id, other) = (left.route_id, if left.group_id == 2 { 3 } else { 2 });
+    let left = route_of(&root, "session:b").await;
+    let right = route_of(&root, "session:n").await;
+    let id = left.route_id;
+    let other = if left.group_id == 2 { 3 } else { 2 };
     assert_reports_hide(&cluster, id, &["route hot"], &["hot-ranges"]).await;
 
     // The operator names hidden bounds by their stand-ins.
@@ -106,8 +111,10 @@ async fn only_a_reader_sees_a_key_in_routes_statistics_jobs_plans_errors_and_the
 
 /// Checks that the operator gets one answer for keys before, at, inside and after the route, which has hidden bounds.
 async fn assert_no_search(cluster: &Cluster, route: u64, group: u64) {
-    let (olga, cli) = (as_user(cluster, 1, "olga").await, Cli::of(cluster));
-    let (version, mut answers) = (olga.routes().await.unwrap().version, std::collections::BTreeSet::new());
+    let olga = as_user(cluster, 1, "olga").await;
+    let cli = Cli::of(cluster);
+    let version = olga.routes().await.unwrap().version;
+    let mut answers = std::collections::BTreeSet::new();
     for key in ["session:", "session:a-s3cr3t", "session:b", "session:n"] {
         answers.insert(olga.route_ownership(key).await.unwrap_err().message);
         answers.insert(olga.split_route(version, RouteId(route), key, "").await.unwrap_err().message);
@@ -127,7 +134,8 @@ async fn assert_no_search(cluster: &Cluster, route: u64, group: u64) {
 
 /// Checks that each report shows hidden keys to `root`, and not to the monitor.
 async fn assert_reports_hide(cluster: &Cluster, route: u64, commands: &[&str], paths: &[&str]) {
-    let (explain, explain_path) = (format!("balance why route {route}"), format!("balance/explain/route/{route}"));
+    let explain = format!("balance why route {route}");
+    let explain_path = format!("balance/explain/route/{route}");
     for (user, sees) in [("root", true), ("mona", false)] {
         for command in commands.iter().chain(&["route list", &explain]) {
             let shown = Cli::of(cluster).text(&format!("{command} --user {user} --json")).await;
@@ -135,7 +143,8 @@ async fn assert_reports_hide(cluster: &Cluster, route: u64, commands: &[&str], p
         }
         for path in paths.iter().chain(&["routes", &explain_path]) {
             let request = Request::get(format!("/v1/{path}")).body(String::new()).unwrap();
-            let (dialer, address) = (cluster.certs().dialer(Some(user)), cluster.node(NodeId(1)).admin_address());
+            let dialer = cluster.certs().dialer(Some(user));
+            let address = cluster.node(NodeId(1)).admin_address();
             let reply = http_request(&dialer, &address, request).await.unwrap();
             assert!(reply.status() == 200 && reply.body().contains(SECRET) == sees, "{path} as {user}: {reply:?}");
         }
@@ -151,7 +160,8 @@ async fn a_monitor_pages_through_locks_and_sees_only_the_keys_that_it_may_read()
     anyone.grant_roles("mona", &["monitor"]).await.unwrap();
     let bearer = format!("Bearer {}", anyone.create_token("mona", DAY).await.unwrap().token);
     let mut txns = TxnClient::connect(format!("http://{}", cluster.endpoints()[0])).await.unwrap();
-    let (mut cursor, mut keys) = (bytes::Bytes::new(), Vec::new());
+    let mut cursor = bytes::Bytes::new();
+    let mut keys = Vec::new();
     for number in 1_u16.. {
         let mut request = tonic::Request::new(ListPreparedRequest { limit_locks: 1, cursor, timeout_ms: 30_000 });
         request.metadata_mut().insert("authorization", bearer.parse().unwrap());
@@ -171,7 +181,8 @@ async fn a_monitor_pages_through_locks_and_sees_only_the_keys_that_it_may_read()
 #[ignore = "deep tier"]
 async fn a_reader_of_default_sees_no_key_that_a_flush_of_several_databases_has_locked() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.lock_ttl_ms", 60_000)).await;
-    let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(1)));
+    let cluster = &redis.cluster;
+    let node = redis.cluster.node(NodeId(1));
     let anyone = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     create(&anyone, "mona", &[Grant::Read("".into())]).await;
     anyone.grant_roles("mona", &["monitor"]).await.unwrap();

@@ -19,7 +19,8 @@ async fn users_reach_only_their_own_keys_routes_and_requests() {
     let (cluster, root) = start().await;
     create(&root, "ada", &read_write("m/")).await;
     root.create_user("bob", &["ada"]).await.unwrap();
-    let (ada, bob) = (as_user(&cluster, 1, "ada").await, as_user(&cluster, 1, "bob").await);
+    let ada = as_user(&cluster, 1, "ada").await;
+    let bob = as_user(&cluster, 1, "bob").await;
     idempotency_keys_are_private(&ada, &bob).await;
     transactions_are_private(&ada, &bob).await;
     an_administrator_gets_the_truth_or_a_refusal(&root, &ada).await;
@@ -31,7 +32,8 @@ async fn users_reach_only_their_own_keys_routes_and_requests() {
     assert_eq!(status, v1::NodeStatus { node_id: 1, ..Default::default() });
     root.grant_roles("bob", &["operator"]).await.unwrap();
     let digest = async || bob.compare_digests(GroupId(2)).await.unwrap();
-    let (first, second) = (digest().await, digest().await);
+    let first = digest().await;
+    let second = digest().await;
     assert!(first.equal && first.digests[0].digest != second.digests[0].digest);
 }
 
@@ -93,7 +95,8 @@ async fn an_administrator_gets_the_truth_or_a_refusal(root: &Client, ada: &Clien
         let txn = ada.begin();
         txn.get("m/t").await.unwrap();
         txn.put("m/t", "v");
-        let (id, start_ts) = (txn.id(), txn.start_ts().unwrap());
+        let id = txn.id();
+        let start_ts = txn.start_ts().unwrap();
         if aborts_first {
             root.abort_transaction(id, "m/t", start_ts).await.unwrap();
         }
@@ -107,7 +110,8 @@ async fn an_administrator_gets_the_truth_or_a_refusal(root: &Client, ada: &Clien
 }
 
 async fn session_calls_are_checked_one_by_one(cluster: &Cluster, root: &Client) {
-    let (read_ts, own) = (root.put("a/secret", "v").await.unwrap(), Interval::prefix("m/"));
+    let read_ts = root.put("a/secret", "v").await.unwrap();
+    let own = Interval::prefix("m/");
     let range = || Some(encode_key_range(&own));
     let cursor = |flags: &[bool], next: &'static str| {
         Cursor { request: request_hash(&own, flags), read_ts, next: next.into() }.encode()
@@ -178,7 +182,8 @@ async fn routes_are_clipped(cluster: &Cluster, root: &Client, ada: &Client) {
     let page = raw.list_routes(v1::ListRoutesRequest { limit: 2, ..Default::default() }).await.unwrap();
     assert_eq!(page.into_inner().next, None);
     for (start, expected) in [("", &halves[..]), ("n", &[])] {
-        let (start, version) = (start.into(), map.version.0);
+        let start = start.into();
+        let version = map.version.0;
         let found =
             raw.get_intersecting_routes(v1::GetIntersectingRoutesRequest { start, version, ..Default::default() });
         assert_eq!(bounds(&found.await.unwrap().into_inner().routes), expected);
@@ -217,7 +222,8 @@ async fn only_authenticated_connections_take_slots_and_only_a_certificate_makes_
         open.push(anonymous);
     }
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoints()[0])).unwrap();
-    let (endpoint, dialer) = (endpoint.user_agent("drover-node").unwrap(), cluster.certs().dialer(Some("root")));
+    let endpoint = endpoint.user_agent("drover-node").unwrap();
+    let dialer = cluster.certs().dialer(Some("root"));
     let mut outcomes = Vec::new();
     for _ in 0..17 {
         open.push(dialer.connect(endpoint.clone()).await.unwrap());

@@ -22,7 +22,8 @@ async fn grants_follow_an_adoption_and_open_no_other_keyspace() {
     let run = async |line: &str| cli.text(&format!("{line} --timeout 60s")).await;
     create(&root, "old", &read_write("app/")).await;
     create(&root, "wide", &read_write("")).await;
-    let (old, wide) = (as_user(&cluster, 1, "old").await, as_user(&cluster, 1, "wide").await);
+    let old = as_user(&cluster, 1, "old").await;
+    let wide = as_user(&cluster, 1, "wide").await;
     old.put("app/k", "v").await.unwrap();
     run("keyspace create app --from-prefix app/").await;
     run("keyspace create other --from-prefix other/").await;

@@ -61,7 +61,9 @@ async fn access_is_granted_at_once_and_revoked_from_open_streams_on_another_node
 #[ignore = "deep tier"]
 async fn users_are_prepared_before_enforcement_and_survive_a_restart_and_an_export() {
     let cluster = Cluster::builder().with_tls().set("tls.stage", "dial").start_alone(None).await.unwrap();
-    let (node, anonymous, cli) = (cluster.node(NodeId(1)), Cli::plaintext(&cluster), Cli::of(&cluster));
+    let node = cluster.node(NodeId(1));
+    let anonymous = Cli::plaintext(&cluster);
+    let cli = Cli::of(&cluster);
     anonymous.text("role create app --read app/ --write app/ --read \\xff --backup").await;
     anonymous.text("user create ada --role app,monitor").await;
     assert_eq!(anonymous.json("user whoami").await["enforced"], false);
@@ -71,7 +73,8 @@ async fn users_are_prepared_before_enforcement_and_survive_a_restart_and_an_expo
     node.terminate(TIMEOUT).await.unwrap();
     node.add_flags(&["--tls-stage", "require"]);
     cluster.start_all(TIMEOUT).await.unwrap();
-    let (root, ada) = (as_user(&cluster, 1, "root").await, as_bearer(&cluster, 1, &token).await.unwrap());
+    let root = as_user(&cluster, 1, "root").await;
+    let ada = as_bearer(&cluster, 1, &token).await.unwrap();
     assert_eq!([outcome(ada.get("app/k").await), outcome(ada.get("other").await)], ["OK", "PERMISSION_DENIED"]);
 
     for (line, reason) in [
@@ -91,7 +94,8 @@ async fn users_are_prepared_before_enforcement_and_survive_a_restart_and_an_expo
         assert!(pasted.code == 4 && !pasted.err.contains(&token), "{}", pasted.err);
     }
 
-    let (exported, roles) = (ada.export_access().await.unwrap(), cli.json("role list").await);
+    let exported = ada.export_access().await.unwrap();
+    let roles = cli.json("role list").await;
     assert_eq!(roles["roles"][0]["grants"][1], json!({ "grant": "read", "prefix_hex": "ff" }));
     cli.text("role revoke app --read app/").await;
     until_get_is(&ada, "PERMISSION_DENIED", TIMEOUT).await;

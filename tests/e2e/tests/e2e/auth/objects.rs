@@ -11,7 +11,9 @@ use crate::etcd::{Etcd, put};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_user_sees_and_reverts_only_its_own_objects() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
-    let (root, client, cli) = (as_user(&etcd.cluster, 1, "root").await, etcd.client(1), Cli::of(&etcd.cluster));
+    let root = as_user(&etcd.cluster, 1, "root").await;
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
     let grants = [
         (Grant::ReadIn as fn(_, _) -> _, "own/"),
         (Grant::WriteIn, "own/"),
@@ -22,7 +24,8 @@ async fn a_prefix_user_sees_and_reverts_only_its_own_objects() {
     for key in ["a-secret", "own/1", "own/2", "p-secret", "read/1", "write/secret"] {
         client.call(put(key, "v")).await.unwrap();
     }
-    let (app, to) = (as_user(&etcd.cluster, 1, "app").await, root.now().await.unwrap());
+    let app = as_user(&etcd.cluster, 1, "app").await;
+    let to = root.now().await.unwrap();
     let mut list =
         v1::ListObjectsRequest { keyspace: "etcd".into(), limit: 1, cursor: "\0".into(), ..Default::default() };
     let mut names = Vec::new();
@@ -33,7 +36,10 @@ async fn a_prefix_user_sees_and_reverts_only_its_own_objects() {
         list.cursor = page.cursor;
     }
     assert_eq!(names, ["own/1", "own/2", "read/1"]);
-    let (keyspace, start, end, cursor) = ("etcd".into(), "own/".into(), "own0".into(), "a".into());
+    let keyspace = "etcd".into();
+    let start = "own/".into();
+    let end = "own0".into();
+    let cursor = "a".into();
     let revert =
         v1::RevertObjectsRequest { keyspace, start, end, cursor, to: to.raw(), until: to.raw(), ..Default::default() };
     assert_eq!(outcome(app.revert_objects(&revert).await), "INVALID_ARGUMENT");

@@ -19,7 +19,8 @@ async fn every_port_enforces_the_credentials_that_it_gets() {
     etcd.wait_serving().await;
     let redis = Redis::of(etcd.cluster);
     redis.wait_serving().await;
-    let (cluster, node) = (&redis.cluster, redis.cluster.node(NodeId(1)));
+    let cluster = &redis.cluster;
+    let node = redis.cluster.node(NodeId(1));
     let anyone = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     create(&anyone, "reader", &[Grant::ReadIn("*".into(), "".into())]).await;
     anyone.create_user("gone", &["admin"]).await.unwrap();

@@ -148,7 +148,8 @@ async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_sc
     let all = data.chain(lines(DIRECT).into_iter().map(|line| (line, false)));
     // A denial waits for a newer policy, so the commands run side by side.
     let walks = all.enumerate().map(async |(id, (line, is_data))| {
-        let (mut client, mut wrong) = (dial(&dialer, &redis.address(1)).await, Vec::new());
+        let mut client = dial(&dialer, &redis.address(1)).await;
+        let mut wrong = Vec::new();
         for (line, is_allowed) in variants(&line, id) {
             let (commands, runs) = if is_data { (wrap(line), 3) } else { (line, 1) };
             let replies = pipeline(&mut client, &commands).await;
@@ -161,7 +162,8 @@ async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_sc
     let wrong = stream::iter(walks).buffer_unordered(24).concat().await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 
-    let (mut plain, mut root) = (open(&redis, Some("plain")).await, redis.client(1).await);
+    let mut plain = open(&redis, Some("plain")).await;
+    let mut root = redis.client(1).await;
     assert_eq!(text(&mut root, "KEYS r*").await, "[]");
     for line in lines(PRIVILEGED) {
         assert!(text(&mut plain, &line).await.starts_with("NOPERM"), "{line}");
@@ -177,7 +179,8 @@ async fn every_key_of_every_command_needs_its_grants_also_in_transactions_and_sc
 #[tokio::test(flavor = "multi_thread")]
 async fn info_counts_the_keys_of_the_databases_that_the_user_may_read() {
     let (redis, _) = start().await;
-    let (mut root, pairs) = (redis.client(1).await, Vec::from_iter((0..1500).map(|n| format!("k{n} v"))).join(" "));
+    let mut root = redis.client(1).await;
+    let pairs = Vec::from_iter((0..1500).map(|n| format!("k{n} v"))).join(" ");
     pipeline(&mut root, &format!("MSET {pairs}; HSET h {pairs}; EXPIRE h 99999; SELECT 2; SET a 1")).await;
     let poll = async || {
         let info = text(&mut root, "INFO keyspace").await;
@@ -201,7 +204,8 @@ async fn every_command_refuses_a_stranger() {
     }
     assert!(text(&mut open(&redis, Some("unknown")).await, "GET r").await.starts_with("NOAUTH"));
 
-    let (token, mut bearer) = (root.create_token("plain", DAY).await.unwrap(), anonymous);
+    let token = root.create_token("plain", DAY).await.unwrap();
+    let mut bearer = anonymous;
     let login = format!("AUTH {}; SET b 1; MULTI; SET b 2", token.token);
     assert_eq!(pipeline(&mut bearer, &login).await, "OK; OK; OK; QUEUED");
     root.revoke_token(&token.id).await.unwrap();

@@ -89,7 +89,8 @@ struct Walk {
 
 impl Walk {
     async fn check(&self, id: usize, case: &str, prefix: char) {
-        let (bucket, object) = (format!("/{prefix}-box"), format!("/{prefix}-box/{id}"));
+        let bucket = format!("/{prefix}-box");
+        let object = format!("/{prefix}-box/{id}");
         let mut case = case.trim().replace("$B", &bucket).replace("$O", &object);
         if case.contains(&object) {
             self.root.put(&object, "data").await;

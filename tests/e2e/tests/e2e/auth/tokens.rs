@@ -11,13 +11,15 @@ const IDENTITY: &str = include_str!("../../../../../crates/tools/backup/src/form
 
 async fn serve() -> (Redis, Cli, Client) {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
-    let (cli, root) = (Cli::of(&redis.cluster), as_user(&redis.cluster, 1, "root").await);
+    let cli = Cli::of(&redis.cluster);
+    let root = as_user(&redis.cluster, 1, "root").await;
     (redis, cli, root)
 }
 
 /// The arguments of a backup, and the command that restores it.
 pub fn encrypted_repository(cluster: &Cluster) -> (String, String) {
-    let (dir, recipient) = (cluster.dir().display(), IDENTITY.split_whitespace().find(|word| word.starts_with("age1")));
+    let dir = cluster.dir().display();
+    let recipient = IDENTITY.split_whitespace().find(|word| word.starts_with("age1"));
     std::fs::write(format!("{dir}/key"), IDENTITY).unwrap();
     let repository = format!("{dir}/backups --timeout 60s");
     (format!("{repository} --recipient {}", recipient.unwrap()), format!("restore {repository} --identity {dir}/key"))
@@ -56,10 +58,12 @@ pub(super) async fn backdate(root: &Client) {
 async fn the_token_of_an_open_connection_is_announced_until_it_is_extended() {
     let (redis, cli, root) = serve().await;
     create_shop(&root).await;
-    let (old, unused) = (root.create_token("shop", DAY).await.unwrap(), root.create_token("shop", DAY).await.unwrap());
+    let old = root.create_token("shop", DAY).await.unwrap();
+    let unused = root.create_token("shop", DAY).await.unwrap();
     backdate(&root).await;
     let short = root.create_token("shop", DAY).await.unwrap();
-    let (_other, mut app) = (log_in(&redis, &short.token).await.unwrap(), log_in(&redis, &old.token).await.unwrap());
+    let _other = log_in(&redis, &short.token).await.unwrap();
+    let mut app = log_in(&redis, &old.token).await.unwrap();
     assert!(log_in(&redis, &old.token.replace(&old.id, &unused.id)).await.is_none());
 
     let shown = warnings(&cli).await;
@@ -70,7 +74,8 @@ async fn the_token_of_an_open_connection_is_announced_until_it_is_extended() {
     }
     redis.cluster.node(NodeId(1)).wait_log("a token in use expires soon", TIMEOUT).await.unwrap();
 
-    let (shop, extend) = (as_bearer(&redis.cluster, 1, &old.token).await.unwrap(), format!("token extend {}", old.id));
+    let shop = as_bearer(&redis.cluster, 1, &old.token).await.unwrap();
+    let extend = format!("token extend {}", old.id);
     assert_eq!(outcome(shop.extend_token(&old.id, None).await), "PERMISSION_DENIED");
     cli.refused(&format!("{extend} --ttl 367d"), "INVALID_ARGUMENT").await;
     for (ttl, expected) in [("90d", "extended"), ("1h", "unchanged"), ("never", "extended")] {
@@ -106,7 +111,8 @@ async fn an_expired_token_is_announced_while_a_client_presents_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_application_logs_in_to_a_new_cluster_with_its_old_password() {
     let ((source, cli, root), (target, new_cli, new_root)) = tokio::join!(serve(), serve());
-    let (dir, (to, restore)) = (source.cluster.dir().display(), encrypted_repository(&source.cluster));
+    let dir = source.cluster.dir().display();
+    let (to, restore) = encrypted_repository(&source.cluster);
     create_shop(&root).await;
     for (cluster, root) in [(&source.cluster, &root), (&target.cluster, &new_root)] {
         create(root, "nightly", &[Grant::Backup, Grant::ReadIn("*".into(), "".into())]).await;

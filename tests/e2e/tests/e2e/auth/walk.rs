@@ -82,7 +82,8 @@ fn allowed(service: &str, method: &str) -> &'static str {
 
 /// A request on the keys `app/`. Other methods get an empty message, with which they change nothing.
 fn request(service: &str, method: &str) -> Vec<u8> {
-    let (key, txn_id) = (Bytes::from("app/k"), Bytes::from(vec![1; 16]));
+    let key = Bytes::from("app/k");
+    let txn_id = Bytes::from(vec![1; 16]);
     let range = Some(v1::KeyRange { start: "app/".into(), end: Some("app0".into()) });
     match (service, method) {
         ("Kv", "Get" | "BatchGet" | "Put" | "Delete" | "LatestCommitTs" | "Increment" | "Append" | "Swap") => {
@@ -157,7 +158,8 @@ impl Codec for Encoded {
 /// The code in the response's headers. Without a `message`, the request's body never arrives.
 async fn call(channel: &Channel, token: Option<&str>, path: &str, message: Option<Vec<u8>>) -> Code {
     let attempt = async || {
-        let (mut grpc, message) = (tonic::client::Grpc::new(channel.clone()), message.clone());
+        let mut grpc = tonic::client::Grpc::new(channel.clone());
+        let message = message.clone();
         let mut request = Request::new(futures::stream::once(async move {
             if let Some(message) = message { message } else { std::future::pending().await }
         }));

@@ -8,7 +8,8 @@ async fn revoking_a_grant_ends_only_the_watches_that_need_it() {
     let (cluster, root) = start().await;
     let grants = [Grant::Read("a/".into()), Grant::Read("b/".into())];
     create(&root, "ada", &grants).await;
-    let (ada, channel) = (as_user(&cluster, 1, "ada").await, channel(&cluster, Some("ada")));
+    let ada = as_user(&cluster, 1, "ada").await;
+    let channel = channel(&cluster, Some("ada"));
     let quiet = |keys| drover_wire::proto::v1::WatchCreate { progress_ms: 3_600_000, ..prefix(keys) };
     let mut stream = Many::open(channel.clone()).await;
     assert_eq!(outcome(stream.create(1, quiet("a")).await), "PERMISSION_DENIED");

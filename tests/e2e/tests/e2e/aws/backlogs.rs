@@ -28,8 +28,10 @@ async fn backlogs_are_reported(count: usize) {
     let builder = builder.set("sqs.max_sampled_queues", 3).set("sqs.metrics_per_queue", true);
     let aws = Aws::start(with_all_ports(builder)).await;
     wait_all_serving(&aws.cluster).await;
-    let (client, node) = (aws.client(1), &aws.cluster.nodes()[0]);
-    let (cluster, redis) = (&aws.cluster, &mut dial(&aws.cluster.dialer(), &Resp::address(node).unwrap()).await);
+    let client = aws.client(1);
+    let node = &aws.cluster.nodes()[0];
+    let cluster = &aws.cluster;
+    let redis = &mut dial(&aws.cluster.dialer(), &Resp::address(node).unwrap()).await;
     for (queue, count) in [("d", 1), ("c", 0), ("b.fifo", 7), ("a", count)] {
         fill(&client, queue, 0..count, 100).await;
     }

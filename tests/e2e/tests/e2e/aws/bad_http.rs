@@ -105,7 +105,8 @@ async fn forms_urls_and_gzip_bodies_are_read() {
         [head(&format!("{headers}\r\nContent-Encoding: gzip\r\nContent-Length: {}", body.len())).as_bytes(), body]
             .concat()
     };
-    let (megabyte, traced) = (gzip(&" ".repeat(1 << 20)), format!("{FORM}\r\nX-Amzn-Trace-Id: Root=1"));
+    let megabyte = gzip(&" ".repeat(1 << 20));
+    let traced = format!("{FORM}\r\nX-Amzn-Trace-Id: Root=1");
     let message =
         "Action=SendMessage&MessageBody=a%0D%0A%3C&$.Name=%C3%A4&$.Value.DataType=Number&$.Value.StringValue=1";
     let receive =
@@ -136,7 +137,8 @@ async fn forms_urls_and_gzip_bodies_are_read() {
 async fn stalled_senders_and_readers_lose_their_memory_when_it_runs_out() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", 500);
     let aws = Aws::start(builder.set("limits.inflight_bytes", "16MiB")).await;
-    let (client, admin) = (aws.client(1), aws.cluster.node(NodeId(1)).admin_address());
+    let client = aws.client(1);
+    let admin = aws.cluster.node(NodeId(1)).admin_address();
     let mut sender = send(&aws, &head(&format!("{LIST}\r\nContent-Length: 8000000"))).await;
     dynamodb(&client, "ListTables", json!({})).await;
     let text = response(&mut sender).await;

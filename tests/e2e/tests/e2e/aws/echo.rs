@@ -87,7 +87,8 @@ async fn create_unprotected(client: &Client) -> [bool; 2] {
 #[tokio::test]
 async fn only_a_node_with_the_setting_accepts_or_reports_a_protection() {
     let aws = Aws::start(Cluster::builder().nodes(2).data_groups(1).set_on(NodeId(2), SETTING, true)).await;
-    let (plain, echoing) = (aws.client(1), aws.client(2));
+    let plain = aws.client(1);
+    let echoing = aws.client(2);
     assert_eq!(create_unprotected(&plain).await, [true; 2]);
     switch(&echoing, true).await;
     sqs(&plain, "PurgeQueue", json!({"QueueUrl": "shop"})).await;

@@ -9,7 +9,8 @@ async fn assert_import(aws: &Aws, items: &[Value], flags: &str, code: i32, part:
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, String::from_iter(items.iter().map(|item| json!({"Item": item}).to_string() + "\n")))
         .unwrap();
-    let (path, address) = (file.path().display(), aws.address(1));
+    let path = file.path().display();
+    let address = aws.address(1);
     let line = format!("dynamodb import {path} --table orders --to {address} --timeout 60s {flags}");
     let result = Cli::of(&aws.cluster).run(&line).await;
     let all = result.out + &result.err;
@@ -28,7 +29,8 @@ fn item(number: usize) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_checks_first_copies_every_type_and_can_be_repeated() {
     let aws = Aws::single().await;
-    let (client, mut items) = (aws.client(1), Vec::from_iter((0..300).map(item)));
+    let client = aws.client(1);
+    let mut items = Vec::from_iter((0..300).map(item));
     assert_import(&aws, &items, "", 4, "create it first").await;
     create_table(&client, table("orders", &[("id", "S")])).await;
     assert_import(&aws, &[&items[..], &[json!({})]].concat(), "", 5, "line 301: the item lacks").await;

@@ -100,7 +100,8 @@ async fn an_index_and_messages_in_flight_survive_a_move_a_merge_and_a_restore() 
     }
     let in_flight = &mut receive_round(client, queue, 0).await;
 
-    let (tables, queues) = (source.churn().await, source.churn_sqs().await);
+    let tables = source.churn().await;
+    let queues = source.churn_sqs().await;
     let boundaries = [(&tables, scatter(&tables, "orders").await), (&queues, scatter(&queues, "jobs").await)];
     let routes = Cli::of(&source.cluster).text("route list").await;
     assert!(routes.contains("[dynamodb]orders (row ") && routes.contains("[sqs]jobs.fifo (row "), "{routes}");
@@ -132,7 +133,8 @@ async fn an_index_and_messages_in_flight_survive_a_move_a_merge_and_a_restore() 
 #[ignore = "deep tier"]
 async fn a_detached_keyspace_refuses_requests_and_a_dropped_one_returns_empty() {
     let aws = Aws::single().await;
-    let (cli, client) = (Cli::of(&aws.cluster), aws.client(1));
+    let cli = Cli::of(&aws.cluster);
+    let client = aws.client(1);
     create_table(&client, table("orders", &[("id", "N")])).await;
     let put = async || client.dynamodb("PutItem", json!({"TableName": "orders", "Item": order(0, 0)})).await;
     put().await.unwrap();
@@ -149,7 +151,8 @@ async fn a_detached_keyspace_refuses_requests_and_a_dropped_one_returns_empty() 
 #[ignore = "deep tier"]
 async fn a_long_poll_ends_when_its_client_leaves_or_its_node_stops() {
     let aws = Aws::single().await;
-    let (client, node) = (aws.client(1), aws.cluster.node(NodeId(1)));
+    let client = aws.client(1);
+    let node = aws.cluster.node(NodeId(1));
     let queue = &sqs(&client, "CreateQueue", json!({"QueueName": "jobs"})).await["QueueUrl"];
     let poll = || sqs(&client, "ReceiveMessage", json!({"QueueUrl": queue, "WaitTimeSeconds": 20}));
     let series = r#"drover_protocol_calls_in_flight{method="ReceiveMessage""#;

@@ -87,7 +87,8 @@ async fn long_lists_are_written_compared_and_imported() {
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, format!(r#"{{"Item":{}}}"#, item(3, &long))).unwrap();
-    let (path, address) = (file.path().display(), aws.address(1));
+    let path = file.path().display();
+    let address = aws.address(1);
     Cli::of(&aws.cluster)
         .text(&format!("dynamodb import {path} --table Item --to {address} --overwrite --timeout 60s"))
         .await;

@@ -41,7 +41,9 @@ pub async fn fill(client: &Client, queue: &str, count: usize, bytes: usize) {
 /// Receives until the task has ended and the queue is empty.
 async fn consume(client: &Client, queue: &str, dead: &str) -> Vec<usize> {
     let input = json!({"QueueUrl": queue, "MaxNumberOfMessages": 10, "VisibilityTimeout": 7200, "WaitTimeSeconds": 1});
-    let (mut numbers, mut has_ended, mut progressed) = (Vec::new(), false, Instant::now());
+    let mut numbers = Vec::new();
+    let mut has_ended = false;
+    let mut progressed = Instant::now();
     loop {
         let reply = sqs(client, "ReceiveMessage", input.clone()).await;
         let Some(messages) = reply["Messages"].as_array() else {
@@ -69,7 +71,9 @@ async fn task(client: &Client, dead: &str) -> Value {
 /// Moves messages of 4 KB between groups, and kills the node that has begun. A single node restarts.
 async fn interrupt(builder: ClusterBuilder, [queue, dead]: [&str; 2], count: usize, rate: Option<usize>) {
     let aws = Aws::start(builder.data_groups(2)).await;
-    let (churn, client, last) = (aws.churn_sqs().await, aws.client(1), aws.cluster.nodes().len() as u64);
+    let churn = aws.churn_sqs().await;
+    let client = aws.client(1);
+    let last = aws.cluster.nodes().len() as u64;
     churn.split(b"e").await.unwrap();
     churn.place(b"dead", GroupId(3)).await.unwrap();
     churn.place(b"work", GroupId(2)).await.unwrap();

@@ -19,7 +19,8 @@ struct Tofu {
 impl Tofu {
     async fn init(parent: &Path, address: &str, resources: &str) -> Self {
         let executable = PathBuf::from(program("opentofu").get_program());
-        let (dir, mirror) = (parent.join("opentofu"), executable.parent().unwrap().with_file_name("plugins"));
+        let dir = parent.join("opentofu");
+        let mirror = executable.parent().unwrap().with_file_name("plugins");
         std::fs::create_dir(&dir).unwrap();
         for name in ["provider.tf", resources] {
             std::fs::copy(script("aws/opentofu").join(name), dir.join(name)).unwrap();

@@ -80,7 +80,8 @@ fn moto_passes_its_sqs_tests_as_root() {
 fn pynamodb_keeps_a_bank_and_its_indexes_consistent_as_root() {
     confined(async {
         let aws = Aws::start(Cluster::builder().data_groups(2)).await;
-        let (dir, churn) = (aws.cluster.dir(), aws.churn().await);
+        let dir = aws.cluster.dir();
+        let churn = aws.churn().await;
         Process::start(python(&aws, "pynamodb", "with_pynamodb create"), dir.join("create.log"))
             .succeeds(3 * TIMEOUT)
             .await;
@@ -154,7 +155,8 @@ fn the_cli_works_over_tls_with_a_token_as_root() {
 fn debians_cli_speaks_the_query_protocol_through_a_move_and_a_kill_as_root() {
     confined(async {
         let aws = Aws::start(Cluster::builder().data_groups(2)).await;
-        let (cluster, dir) = (&aws.cluster, aws.cluster.dir());
+        let cluster = &aws.cluster;
+        let dir = aws.cluster.dir();
         let mut script = python(&aws, "boto3", "with_debian_cli");
         script.arg(program("debian-awscli").get_program());
         let mut script = Process::start(script, dir.join("cli.log"));
@@ -184,7 +186,8 @@ fn debians_cli_speaks_the_query_protocol_through_a_move_and_a_kill_as_root() {
 
 /// A Vault server with high availability, which reaches its table through `storage_port`.
 fn vault(dir: &Path, port: u16, storage_port: u16) -> Command {
-    let (endpoint, path) = (format!("http://127.0.0.1:{storage_port}"), dir.join(format!("vault-{port}.json")));
+    let endpoint = format!("http://127.0.0.1:{storage_port}");
+    let path = dir.join(format!("vault-{port}.json"));
     let config = json!({
         "storage": {"dynamodb": {"endpoint": endpoint, "table": "vault", "ha_enabled": "true"}},
         "listener": {"tcp": {"address": format!("127.0.0.1:{port}"), "tls_disable": true}},
@@ -203,7 +206,8 @@ fn vault(dir: &Path, port: u16, storage_port: u16) -> Command {
 fn vault_keeps_every_secret_and_hands_over_its_lock_as_root() {
     confined(async {
         let aws = Aws::start(Cluster::builder().data_groups(2)).await;
-        let (dir, churn) = (aws.cluster.dir(), aws.churn().await);
+        let dir = aws.cluster.dir();
+        let churn = aws.churn().await;
         let first = Process::start(vault(dir, 8200, balancer::start(&aws, 0, &[1]).await), dir.join("first.log"));
         Process::start(python(&aws, "boto3", "with_vault init"), dir.join("init.log")).succeeds(5 * TIMEOUT).await;
         drop(first);

@@ -55,7 +55,8 @@ impl Queue {
     /// Sets the retention period, and waits until all messages have it. Returns when each expires, in Unix seconds.
     async fn retain(&self, aws: &Aws, seconds: &str) -> Vec<u64> {
         self.call("SetQueueAttributes", json!({"Attributes": {"MessageRetentionPeriod": seconds}})).await;
-        let (rows, head) = (aws.native().await.keyspace("sqs").await.unwrap(), format!("{}\0\x01", self.1));
+        let rows = aws.native().await.keyspace("sqs").await.unwrap();
+        let head = format!("{}\0\x01", self.1);
         let generation = rows.get(head.clone()).await.unwrap().unwrap().value.slice(1..9);
         let key = |kind: &[u8]| [head.as_bytes(), b"g", &generation, kind].concat();
         let is_done = async || rows.get(key(b"r")).await.unwrap().map_or(Ok(()), |_| Err("in progress"));
@@ -73,7 +74,8 @@ impl Queue {
 /// Runs a producer and two consumers on each node. Every message must arrive once, and in order if the queue is FIFO.
 async fn compete(aws: &Aws, name: &'static str, per_group: usize) {
     let queues = join_all([1, 2, 3].map(|node| Queue::create(aws.client(node), name, json!({})))).await;
-    let (seen, started) = (Mutex::new(BTreeMap::<String, Vec<usize>>::new()), Instant::now());
+    let seen = Mutex::new(BTreeMap::<String, Vec<usize>>::new());
+    let started = Instant::now();
     let produce = async |(queue, group): (&Queue, &str)| {
         for number in 0..per_group {
             queue.send(group, number).await;
@@ -107,7 +109,8 @@ async fn dead_letter(aws: &Aws) {
     let dead = Queue::create(aws.client(3), "dead", json!({})).await;
     let policy = json!({"deadLetterTargetArn": "arn:aws:sqs:us-east-1:123456789012:dead", "maxReceiveCount": 1});
     let attributes = json!({"RedrivePolicy": policy.to_string(), "DelaySeconds": "1"});
-    let (producer, consumer) = (Queue::create(aws.client(1), "work", attributes).await, Queue(aws.client(2), "work"));
+    let producer = Queue::create(aws.client(1), "work", attributes).await;
+    let consumer = Queue(aws.client(2), "work");
     let (first, sent) = tokio::join!(consumer.receive(20, 1), producer.send("a", 0));
     assert_eq!(first[0]["MessageId"], sent["MessageId"]);
     tokio::select! {
@@ -124,7 +127,8 @@ async fn dead_letter(aws: &Aws) {
 #[tokio::test(flavor = "multi_thread")]
 async fn consumers_on_three_nodes_share_queues_that_span_groups() {
     let aws = Aws::start(Cluster::builder().nodes(3).data_groups(2)).await;
-    let (churn, after_head) = (aws.churn_sqs().await, b"jobs\0\x01g");
+    let churn = aws.churn_sqs().await;
+    let after_head = b"jobs\0\x01g";
     let home = churn.split(after_head).await.unwrap();
     churn.place(after_head, *churn.groups.iter().find(|group| **group != home).unwrap()).await.unwrap();
     tokio::join!(compete(&aws, "jobs", 10), compete(&aws, "jobs.fifo", 10), dead_letter(&aws));
@@ -159,7 +163,8 @@ async fn receives_counts_and_listings_pass_many_expired_messages() {
 #[ignore = "deep tier"]
 async fn a_queue_serves_while_its_dead_letter_queue_is_unavailable() {
     let aws = Aws::start(Cluster::builder().nodes(3).data_groups(2).set("limits.default_deadline_ms", 5_000)).await;
-    let (churn, cli) = (aws.churn_sqs().await, Cli::of(&aws.cluster));
+    let churn = aws.churn_sqs().await;
+    let cli = Cli::of(&aws.cluster);
     churn.split(b"e").await.unwrap();
     churn.place(b"dead", GroupId(3)).await.unwrap();
     churn.place(b"work", GroupId(2)).await.unwrap();
@@ -188,7 +193,8 @@ async fn a_queue_serves_while_its_dead_letter_queue_is_unavailable() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_longer_retention_period_reaches_a_whole_backlog() {
-    let (aws, tomorrow) = (Aws::single().await, std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 86_400);
+    let aws = Aws::single().await;
+    let tomorrow = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 86_400;
     for name in ["q", "q.fifo"] {
         let queue = Queue::create(aws.client(1), name, json!({"MessageRetentionPeriod": "3600"})).await;
         queue.fill(1_000).await;

@@ -64,7 +64,8 @@ async fn set_ttl(client: &Client, name: &str, status: &str) {
 
 /// Runs a write on node 2, which holds its commit at `point` until `change` has run.
 async fn delayed(aws: &Aws, point: CrashPoint, operation: &str, input: Value, change: impl Future<Output = ()>) {
-    let (node, client) = (aws.cluster.node(NodeId(2)), aws.client(2));
+    let node = aws.cluster.node(NodeId(2));
+    let client = aws.client(2);
     node.arm(None, Some(point)).unwrap();
     tokio::join!(dynamodb(&client, operation, input), async {
         node.wait_held(point, 1, TIMEOUT).await.unwrap();
@@ -92,7 +93,8 @@ async fn three_nodes() -> Aws {
 #[ignore = "deep tier"]
 async fn a_new_index_has_the_writes_that_were_delayed_under_the_old_definition() {
     let aws = three_nodes().await;
-    let (client, churn) = (aws.client(1), aws.churn().await);
+    let client = aws.client(1);
+    let churn = aws.churn().await;
     churn.place(b"a", GroupId(2)).await.unwrap();
     churn.place(b"z", GroupId(3)).await.unwrap();
     create(&client, "zone").await;
@@ -115,7 +117,8 @@ async fn a_new_index_has_the_writes_that_were_delayed_under_the_old_definition()
 #[ignore = "deep tier"]
 async fn a_recreated_table_has_no_old_item_and_every_later_write() {
     let aws = three_nodes().await;
-    let (client, other) = (aws.client(1), aws.client(3));
+    let client = aws.client(1);
+    let other = aws.client(3);
     create(&client, "cars").await;
     load(&other, "cars", 0..10, |id| item(id, "old")).await;
     let get = async || other.dynamodb("GetItem", json!({"TableName": "cars", "Key": {"id": {"N": "0"}}})).await;
@@ -173,7 +176,8 @@ async fn another_node_finishes_a_backfill_while_clients_write() {
 #[ignore = "deep tier"]
 async fn changing_ttl_rewrites_the_expiry_of_items_and_index_rows() {
     let aws = Aws::single().await;
-    let (client, now) = (aws.client(1), SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs());
+    let client = aws.client(1);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let expiring = |id| {
         let mut item = item(id, "red");
         item["until"]["N"] = [now - 60, now + 3600, now * 1000][id as usize % 3].to_string().into();

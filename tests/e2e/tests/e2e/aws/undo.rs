@@ -38,8 +38,10 @@ impl Fixture {
     }
 
     async fn with_orders(count: usize) -> Self {
-        let (fixture, mut input) = (Self::new("dynamodb").await, table("orders", &[("id", "N")]));
-        (input["AttributeDefinitions"], input["GlobalSecondaryIndexes"]) = (types(), json!([index("by-state")]));
+        let fixture = Self::new("dynamodb").await;
+        let mut input = table("orders", &[("id", "N")]);
+        input["AttributeDefinitions"] = types();
+        input["GlobalSecondaryIndexes"] = json!([index("by-state")]);
         create_table(&fixture.client, input).await;
         fixture.put(0..count, "good").await;
         fixture
@@ -97,7 +99,8 @@ impl Fixture {
         let mut numbers = Vec::new();
         while numbers.len() < count {
             let input = json!({"QueueUrl": queue, "MaxNumberOfMessages": 10.min(count - numbers.len())});
-            let (reply, mut entries) = (sqs(&self.client, "ReceiveMessage", input).await, Vec::new());
+            let reply = sqs(&self.client, "ReceiveMessage", input).await;
+            let mut entries = Vec::new();
             let Some(messages) = reply["Messages"].as_array() else { break };
             for message in messages {
                 numbers.push(message["Body"].as_str().unwrap().trim().parse().unwrap());
@@ -195,7 +198,8 @@ async fn a_deleted_table_returns_unless_a_client_has_used_its_name_since() {
     let f = Fixture::with_orders(5).await;
     f.orders("UpdateTimeToLive", json!({"TimeToLiveSpecification": {"AttributeName": "end", "Enabled": true}})).await;
     f.back_up().await;
-    let (mut item, end_s) = (order(9, "short"), f.now().await.physical().unix_ms() / 1000 + 8);
+    let mut item = order(9, "short");
+    let end_s = f.now().await.physical().unix_ms() / 1000 + 8;
     item["end"] = json!({"N": end_s.to_string()});
     f.orders("PutItem", json!({"Item": item})).await;
     let to = f.now().await;
@@ -225,7 +229,8 @@ async fn a_deleted_table_returns_unless_a_client_has_used_its_name_since() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exactly_the_purged_messages_return_and_only_once() {
-    let (f, queue) = (Fixture::new("sqs").await, "jobs.fifo");
+    let f = Fixture::new("sqs").await;
+    let queue = "jobs.fifo";
     fill(&f.client, queue, 0..290, 4096).await;
     let options = format!("--key {queue} --to {}", f.now().await);
     assert_eq!(f.consume(queue, 2).await, [0, 1]);
@@ -255,7 +260,8 @@ async fn the_messages_of_a_deleted_queue_return_into_an_existing_one() {
     let counts = &f.run("objects list").await[0]["attributes"];
     assert_eq!([&counts["visible"], &counts["in_flight"], &counts["delayed"]], ["2", "1", "1"]);
 
-    let (history, backup) = (format!("--key jobs --to {}", f.now().await), "--key jobs --from-keyspace old");
+    let history = format!("--key jobs --to {}", f.now().await);
+    let backup = "--key jobs --from-keyspace old";
     f.back_up().await;
     assert_eq!(f.consume("jobs", 1).await, [1]);
     assert_eq!(f.revert(backup).await, json!({"lost": 1}));

@@ -98,7 +98,8 @@ async fn assert_fates(site: &Site, fate_of: fn([Fate; 2]) -> Fate) {
     let mut wrong = Vec::new();
     for (kind, fates, probes) in KINDS {
         for [_, show, part] in *probes {
-            let (fate, shown) = (fate_of(*fates), site.expect(show, 0, "").await);
+            let fate = fate_of(*fates);
+            let shown = site.expect(show, 0, "").await;
             if shown.contains(part) != fate.is_ok() {
                 wrong.push(format!("{kind} should be {fate:?}, but `{show}` prints {shown}"));
             }

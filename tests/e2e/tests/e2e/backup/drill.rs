@@ -56,7 +56,8 @@ fn settings() -> Vec<(String, toml::Value)> {
 #[test]
 fn the_drill_changes_every_setting_of_every_port() {
     let protocols = PORTS.iter().flat_map(|port| port.serves).map(|served| served.protocol.name);
-    let (sections, changed) = (Vec::from_iter(PORTS.iter().map(|port| port.name).chain(protocols)), settings());
+    let sections = Vec::from_iter(PORTS.iter().map(|port| port.name).chain(protocols));
+    let changed = settings();
     for setting in drover_config::all() {
         let (section, field) = setting.section_and_field();
         if sections.contains(&section) && field != "listen" {
@@ -78,7 +79,8 @@ fn node(site: &Site) -> &Node {
 }
 
 fn clients(site: &Site) -> Clients {
-    let (dialer, node) = (site.cluster.dialer(), node(site));
+    let dialer = site.cluster.dialer();
+    let node = node(site);
     Clients {
         etcd: etcd::dial(&dialer, &node.etcd_address()),
         aws: aws::Client::new(dialer.clone(), &node.aws_address()).with_timeout(TIMEOUT),
@@ -142,7 +144,8 @@ async fn assert_restored(site: &Site) {
     assert_eq!(sqs(&aws, "ReceiveMessage", json!({"QueueUrl": url})).await["Messages"][0]["Body"], "hello");
     assert!(s3.get("/state/large").await.body == s3::content(1, LARGE_BYTES));
 
-    let (mut client, mut subscriber) = (connect_redis(site).await, connect_redis(site).await);
+    let mut client = connect_redis(site).await;
+    let mut subscriber = connect_redis(site).await;
     let mut wait_for = async |commands: &str, expected: &str| {
         let poll =
             async || Some(pipeline(&mut client, commands).await).filter(|found| found != expected).map_or(Ok(()), Err);
@@ -209,8 +212,8 @@ async fn every_port_of_a_standby_stays_closed_and_then_serves_as_after_a_restore
     target.run(&["standby promote REPO --yes"]).await;
     assert_restored(&target).await;
     assert_eq!(text(&mut connect_redis(&target).await, "EXISTS deleted").await, "0");
-    let ([old, new], [deleted, lost]) =
-        ([&source, &target].map(|site| clients(site).etcd), ["deleted", "lost"].map(etcd::range));
+    let [old, new] = [&source, &target].map(|site| clients(site).etcd);
+    let [deleted, lost] = ["deleted", "lost"].map(etcd::range);
     assert_eq!(old.call(etcd::range("k")).await.unwrap().kvs, new.call(etcd::range("k")).await.unwrap().kvs);
     for range in [deleted, lost] {
         let found = new.call(range).await.unwrap();

@@ -13,7 +13,8 @@ fn keys(site: &Site) -> [String; 2] {
 #[ignore = "deep tier"]
 async fn no_file_of_an_encrypted_repository_has_a_key_and_only_a_restore_needs_the_identity() {
     let (site, target) = tokio::join!(Site::start(one_node()), Site::start(one_node()));
-    let (target, [to, from]) = (Site { repository: site.repository.clone(), ..target }, keys(&site));
+    let target = Site { repository: site.repository.clone(), ..target };
+    let [to, from] = keys(&site);
     site.run(&["put a-secret 1", "put p-secret/k 2", "route split 1 m-secret"]).await;
     site.run(&["keyspace create app --from-prefix p-secret/", "keyspace create own", "put z-secret 3 --keyspace own"])
         .await;
@@ -60,7 +61,8 @@ async fn a_backup_by_hand_keeps_the_tokens_the_label_the_hold_and_every_moment()
         site.run(&["del k"]).await;
         let backup = site.json(&format!("backup create REPO {to} {flag}")).await;
         assert_eq!((text(&backup["kind"]), &backup["tokens"]), (kind, &Value::Bool(true)));
-        let (holds, records) = (site.client.holds().await.unwrap(), site.client.last_backups().await.unwrap());
+        let holds = site.client.holds().await.unwrap();
+        let records = site.client.last_backups().await.unwrap();
         assert!(holds.holds[0].expires_at.physical().unix_ms() > holds.now.physical().unix_ms() + 71 * 3_600_000);
         assert_eq!(
             Vec::from_iter(records.iter().map(|last| (&*last.repository, &*last.id))),

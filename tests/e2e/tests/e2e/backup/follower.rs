@@ -26,15 +26,18 @@ async fn a_follower_reports_a_lost_catalog_and_continues_after_a_repair() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn an_idle_follower_lists_at_most_20_times_a_minute_and_exits_once_its_keys_are_rejected() {
-    let (minio, (mut source, mut standby)) = (Minio::start(), two_sites(one_node).await);
-    let (proxy, file) = (CephProxy::start(&minio), standby.cluster.dir().join("keys"));
+    let minio = Minio::start();
+    let (mut source, mut standby) = two_sites(one_node).await;
+    let proxy = CephProxy::start(&minio);
+    let file = standby.cluster.dir().join("keys");
     let write_keys = |secret: &str| {
         let keys =
             format!("[default]\naws_access_key_id = {}\naws_secret_access_key = {secret}\n", drover_minio::ACCESS_KEY);
         std::fs::write(&file, keys).unwrap();
     };
     for site in [&mut source, &mut standby] {
-        (site.repository, site.env) = (format!("s3://{BUCKET}/prod"), minio.env());
+        site.repository = format!("s3://{BUCKET}/prod");
+        site.env = minio.env();
     }
     write_keys(drover_minio::SECRET_KEY);
     standby.env.retain(|(name, _)| !name.contains("ACCESS_KEY"));

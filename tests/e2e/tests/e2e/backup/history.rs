@@ -123,7 +123,8 @@ async fn a_restore_refuses_older_timestamps_only_where_it_has_replaced_the_histo
     let (source, live) = two_sites(|| Cluster::builder().nodes(1).data_groups(2)).await;
     source.run(&["put a/1 v", "keyspace create app", "put k v --keyspace app", "backup create REPO"]).await;
     live.run(&["put z v", "backup create REPO-own"]).await;
-    let (old, saved) = (source.client.history().await.unwrap(), source.client.put("a/2", "lost").await.unwrap());
+    let old = source.client.history().await.unwrap();
+    let saved = source.client.put("a/2", "lost").await.unwrap();
 
     // A part of another cluster's backup. The live cluster's own chain continues.
     live.run(&["restore REPO --prefix a/", "backup create REPO-own --incremental"]).await;
@@ -158,13 +159,15 @@ async fn a_restore_refuses_older_timestamps_only_where_it_has_replaced_the_histo
 async fn a_restore_from_a_descendant_keeps_the_history_id_and_the_running_clients() {
     let (live, staging) = two_sites(one_node).await;
     live.run(&["put k 1", "backup create REPO"]).await;
-    let (old, saved) = (live.client.history().await.unwrap(), live.client.now().await.unwrap());
+    let old = live.client.history().await.unwrap();
+    let saved = live.client.now().await.unwrap();
     staging.run(&["restore REPO", "put k 2", "backup create REPO-staging"]).await;
 
     live.run(&["restore REPO-staging --overwrite"]).await;
     assert_eq!(live.client.get("k").await.unwrap().unwrap().value, "2");
     assert_refused(&live.client, "k", saved).await;
-    let (new, parent) = (live.client.history().await.unwrap(), staging.client.history().await.unwrap());
+    let new = live.client.history().await.unwrap();
+    let parent = staging.client.history().await.unwrap();
     assert!(new.is(&old));
     assert_eq!(Vec::from_iter(new.ancestors.iter().map(|one| one.id)), [parent.id]);
 }

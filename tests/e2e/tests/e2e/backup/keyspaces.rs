@@ -83,7 +83,8 @@ async fn a_refused_prefix_ends_the_chain_and_a_dropped_keyspace_is_restored() {
 async fn routes_at_the_edges_of_a_prefix_and_its_longest_keys_are_backed_up() {
     let (source, mut target) = tokio::join!(Site::start(one_node()), Site::start(one_node()));
     target.repository.clone_from(&source.repository);
-    let (stem, longest) = ("p".repeat(255), "k".repeat(4_096));
+    let stem = "p".repeat(255);
+    let longest = "k".repeat(4_096);
     source.run(&[&format!("put {stem}/ 1"), &format!("put {stem}0 2"), &format!("route split 1 {stem}0")]).await;
     source.run(&[&format!("keyspace create app --from-prefix {stem}/"), "keyspace adopt app --wait"]).await;
     let last = source.client.routes().await.unwrap().routes[1].route_id;
@@ -101,7 +102,8 @@ async fn routes_at_the_edges_of_a_prefix_and_its_longest_keys_are_backed_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_served_keyspace_is_not_restored_into_a_cluster_of_a_lower_version() {
-    let (source, older) = (Site::start(one_node()).await, one_node().prepare().unwrap());
+    let source = Site::start(one_node()).await;
+    let older = one_node().prepare().unwrap();
     older.nodes()[0].set_binary(Some(build_with_version("0.7", older.dir()).unwrap()));
     older.start_all(TIMEOUT).await.unwrap();
     let target = Site { repository: source.repository.clone(), ..Site::of(older).await };

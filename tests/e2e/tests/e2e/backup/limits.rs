@@ -7,7 +7,8 @@ async fn a_restore_and_a_follower_name_the_limit_that_a_row_exceeds_and_write_no
     let small = one_node().set("limits.value_bytes", 1_000).set("limits.key_bytes", 100);
     let (source, mut target) = tokio::join!(Site::start(one_node()), Site::start(small));
     target.repository.clone_from(&source.repository);
-    let (long_key, long_value) = ("k".repeat(101), "v".repeat(1_001));
+    let long_key = "k".repeat(101);
+    let long_value = "v".repeat(1_001);
     source
         .run(&["put a 1", "keyspace create app", &format!("put {long_key} 1 --keyspace app"), "backup create REPO"])
         .await;

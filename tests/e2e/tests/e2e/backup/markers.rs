@@ -49,7 +49,8 @@ impl<'a> Mistake<'a> {
     /// The keys of the changes since the mistake. With one row to a page, a hidden marker leaves its page empty.
     async fn changes(&self) -> Vec<Bytes> {
         let query = ChangesQuery::new(Interval::prefix(self.prefix), self.id, self.site.client.now().await.unwrap());
-        let (mut pages, mut keys) = (self.site.client.changes(query.page(1, 0)), Vec::new());
+        let mut pages = self.site.client.changes(query.page(1, 0));
+        let mut keys = Vec::new();
         while let Some(page) = pages.next_page().await.unwrap() {
             keys.extend(page.changes.into_iter().map(|change| change.key));
         }

@@ -41,7 +41,8 @@ const RESTORE: &str = "restore REPO/chain --keyspace app --prefix k --to-prefix 
 /// Scans of one row per page, in both directions.
 fn scans() -> impl Iterator<Item = ScanQuery> {
     RANGES.into_iter().flat_map(|(start, end)| {
-        let (range, page) = (Interval::new(start, End::Key(end.into())).unwrap(), ScanLimits { rows: 1, bytes: 0 });
+        let range = Interval::new(start, End::Key(end.into())).unwrap();
+        let page = ScanLimits { rows: 1, bytes: 0 };
         [false, true].map(|reverse| ScanQuery { reverse, page, ..ScanQuery::new(range.clone()) })
     })
 }
@@ -100,7 +101,8 @@ impl Change {
         let mut schedule = site.command(line).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
         site.wait_for_schedule().await;
         site.run(&["backup create REPO/chain"]).await;
-        let (old, backup) = (site.keyspaces().await, site.interrupt("backup create REPO/half", "REPO/half").await);
+        let old = site.keyspaces().await;
+        let backup = site.interrupt("backup create REPO/half", "REPO/half").await;
         site.interrupt(RESTORE, "REPO/chain").await;
 
         self.run_during_scans_and_watches(&site).await;

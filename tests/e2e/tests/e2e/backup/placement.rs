@@ -29,9 +29,11 @@ impl Site {
 
     /// The number of keys in each group that has some.
     async fn spread(&self, keyspace: &str, prefix: &'static str) -> Vec<u64> {
-        let (client, mut counts) = (self.client.keyspace(keyspace).await.unwrap(), BTreeMap::new());
+        let client = self.client.keyspace(keyspace).await.unwrap();
+        let mut counts = BTreeMap::new();
         let keys = client.scan(ScanQuery::new(Interval::prefix(prefix))).into_stream().map_ok(|row| row.key);
-        let (keys, routes) = (keys.try_collect::<Vec<_>>().await.unwrap(), client.routes().await.unwrap().routes);
+        let keys = keys.try_collect::<Vec<_>>().await.unwrap();
+        let routes = client.routes().await.unwrap().routes;
         for key in keys {
             *counts.entry(routes.iter().rfind(|route| route.start <= key).unwrap().group_id).or_default() += 1;
         }
@@ -45,7 +47,8 @@ async fn an_empty_target_gets_a_group_for_each_node_and_other_keyspaces_stay() {
     site.back_up_rows().await;
     site.run(&AUTOMATIC).await;
     site.run(&["keyspace create other", "put k v --keyspace other"]).await;
-    let (rows, other) = (site.rows(None).await, site.client.keyspace("other").await.unwrap());
+    let rows = site.rows(None).await;
+    let other = site.client.keyspace("other").await.unwrap();
     site.clear().await;
     site.interrupt("restore REPO", "REPO").await;
     assert_eq!(site.json("restore REPO --resume").await["rows"], ROWS);
@@ -87,7 +90,8 @@ async fn manual_placement_and_a_caller_that_is_no_operator_leave_the_routes_alon
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redis_keyspace_is_divided_only_between_its_keys() {
     let redis = crate::redis::Redis::start(three_nodes()).await;
-    let (mut client, value) = (redis.client(1).await, "v".repeat(4_096));
+    let mut client = redis.client(1).await;
+    let value = "v".repeat(4_096);
     for key in ["a", "b", "c", "d", "e", "f"] {
         let command = ["RPUSH", key].into_iter().chain([value.as_str(); 75]);
         assert_eq!(client.call(command).await.unwrap(), drover_resp::Reply::Integer(75));

@@ -83,7 +83,8 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
     }
     assert_eq!(keys, ["a/watched"]);
 
-    let (expected, dump) = (source.contents().await, source.expect("dump --format tsv", 0, "a/kept").await);
+    let expected = source.contents().await;
+    let dump = source.expect("dump --format tsv", 0, "a/kept").await;
     source.run(&["put a/kept 2", "del a/deleted", "keyspace create new", "keyspace drop old --yes"]).await;
     for number in 0..100 {
         source.client.put(format!("b/{number}"), vec![0; 200_000]).await.unwrap();
@@ -124,7 +125,8 @@ async fn in_the_middle_of_a_round_reads_and_a_promotion_get_the_last_whole_backu
     assert_eq!(standby.contents().await, expected);
     for mut watch in watches {
         while let Ok(batch) = tokio::time::timeout(TIMEOUT, watch.next()).await.unwrap() {
-            let (events, at) = (batch.events.len(), batch.resolved_ts);
+            let events = batch.events.len();
+            let at = batch.resolved_ts;
             assert!(events == 0 && at <= whole, "the undone round must stay unseen: {events} events up to {at}");
         }
     }
@@ -158,7 +160,8 @@ async fn a_round_after_one_whose_settings_were_refused_returns_to_the_rows_of_th
         }
     }
     source.run(&["put k 2", "role create new --read="]).await;
-    let (second, expected) = (source.json("backup create REPO --incremental").await, source.contents().await);
+    let second = source.json("backup create REPO --incremental").await;
+    let expected = source.contents().await;
     let advice = "there are 1024 roles); it stays a standby; delete some of those on the standby";
     standby.wait_status(1, advice).await;
     follower.kill().await.unwrap();
@@ -214,7 +217,8 @@ async fn a_round_that_is_interrupted_at_any_step_is_whole_or_did_not_happen() {
     }
     source.run(&["role create reader --read= --keyspace old", "user create left --role reader"]).await;
     let first = text(&source.json("backup create REPO").await["id"]).to_owned();
-    let (earlier, first_only) = (source.state().await, format!("{}-first", source.repository));
+    let earlier = source.state().await;
+    let first_only = format!("{}-first", source.repository);
     assert!(Command::new("cp").args(["-a", &source.repository, &first_only]).status().await.unwrap().success());
 
     source.run(&["keyspace legacy gone refuse", "keyspace legacy closed refuse", "put k 2 --keyspace closed"]).await;
@@ -241,7 +245,8 @@ async fn a_round_that_is_interrupted_at_any_step_is_whole_or_did_not_happen() {
         standby.wait_status(0, &first).await;
         follower.kill().await.unwrap();
         standby.repository.clone_from(&source.repository);
-        let (goal, mut follower) = (standby.last_event().await + events, standby.follow(""));
+        let goal = standby.last_event().await + events;
+        let mut follower = standby.follow("");
         let has_ended = async || {
             let status = standby.client.keyspaces(false).await.unwrap().standby.unwrap();
             status.progress.unwrap().backup.as_ref() == Some(&second)

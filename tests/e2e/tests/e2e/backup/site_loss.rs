@@ -32,7 +32,8 @@ async fn create(server: &ApiServer, name: &str) {
 
 /// Runs `events` during transfers on `site`.
 async fn while_transferring(site: &Site, events: impl AsyncFnOnce(&BankReport)) {
-    let (report, stop) = (Arc::new(BankReport::default()), CancellationToken::new());
+    let report = Arc::new(BankReport::default());
+    let stop = CancellationToken::new();
     let clients = vec![site.client.with_deadline(Duration::from_secs(5)); 4];
     tokio::join!(BANK.run(clients, Vec::new(), &report, &stop), async {
         events(&report).await;
@@ -57,7 +58,8 @@ fn programs_continue_after_a_zone_and_then_the_site_is_lost_as_root() {
         let server = ApiServer::start(first.cluster.dir(), &format!("http://127.0.0.1:{etcd}"), &[]).await;
 
         // `programs/outages.rs` describes these files.
-        let (dir, round) = (first.cluster.dir().join("bullmq"), first.cluster.dir().join("round"));
+        let dir = first.cluster.dir().join("bullmq");
+        let round = first.cluster.dir().join("round");
         std::fs::create_dir(&dir).and(std::fs::write(&round, "")).unwrap();
         let bullmq = |role: &str| {
             let mut command = program("bullmq");
@@ -73,14 +75,16 @@ fn programs_continue_after_a_zone_and_then_the_site_is_lost_as_root() {
                 async || jobs(file).iter().find(|job| job.starts_with(&format!("{number}-"))).map(drop).ok_or(0);
             wait_until(&format!("a job of round {number} in {file}"), 2 * TIMEOUT, has_job).await.unwrap();
         };
-        let (_producer, worker) = (bullmq("produce"), bullmq("work"));
+        let _producer = bullmq("produce");
+        let worker = bullmq("work");
 
         first.run(&["balance set leader_zones a,b", "balance set mode full", "backup create REPO"]).await;
         let mut schedule = first.command("backup schedule REPO --every 2s --full-every 20s");
         let mut schedule = schedule.stdout(Stdio::null()).stderr(Stdio::inherit()).spawn().unwrap();
         let _follower = second.follow("");
         BANK.fill(&first.client).await.unwrap();
-        let (mut waiting, mut expected) = (BTreeSet::new(), Vec::new());
+        let mut waiting = BTreeSet::new();
+        let mut expected = Vec::new();
         while_transferring(&first, async |report| {
             create(&server, "before").await;
             wait_round(0, "done").await;

@@ -114,7 +114,8 @@ async fn a_standby_follows_keyspaces_and_compares_where_the_chains_do_not_meet()
         .run(&["put a/1 v", "put b/1 v", "put z v", "keyspace create c", "put 1 v --keyspace c", "backup create REPO"])
         .await;
     let mut follower = standby.follow("");
-    let (incremental, full) = ("backup create REPO --incremental", "backup create REPO");
+    let incremental = "backup create REPO --incremental";
+    let full = "backup create REPO";
     let rounds: [&[&str]; 6] = [
         &["keyspace create a --from-prefix a/", "keyspace create b --from-prefix b/", "put a/2 v", incremental],
         &["keyspace adopt a --wait", "del a/1", "keyspace quota c --bytes 1", "keyspace drop b --yes", incremental],
@@ -184,7 +185,8 @@ async fn users_and_tokens_follow_an_encrypted_repository_with_their_removals_on_
     let minio = drover_minio::Minio::start();
     let (mut source, mut standby) = two_sites(|| one_node().with_tls()).await;
     for site in [&mut source, &mut standby] {
-        (site.repository, site.env) = (format!("s3://{}/prod", drover_minio::BUCKET), minio.env());
+        site.repository = format!("s3://{}/prod", drover_minio::BUCKET);
+        site.env = minio.env();
     }
     let (to, from) = encrypted_repository(&source.cluster);
     let [recipient, identity] =

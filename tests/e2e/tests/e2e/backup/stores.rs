@@ -136,7 +136,8 @@ async fn a_directory_without_hard_links_is_named_as_the_cause() {
     let site = Site::start(one_node()).await;
     // The first fails to create the catalog, and the second a part.
     for errno in ["EPERM", "EOPNOTSUPP"] {
-        let (backup, mut strace) = (site.command("backup create REPO").into_std(), Command::new("strace"));
+        let backup = site.command("backup create REPO").into_std();
+        let mut strace = Command::new("strace");
         strace.args(["-f", "-o", "/dev/null", "--trace=linkat", &format!("--inject=linkat:error={errno}")]);
         strace.envs(backup.get_envs().filter_map(|(name, value)| Some((name, value?))));
         let output = strace.arg(backup.get_program()).args(backup.get_args()).output().await.unwrap();

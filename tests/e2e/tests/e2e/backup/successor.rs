@@ -8,7 +8,8 @@ async fn a_site_that_is_founded_again_from_its_files_erases_nothing_and_is_follo
     let (site, standby, new) = tokio::join!(Site::start(one_node()), Site::start(one_node()), Site::start(one_node()));
     let [standby, new] = [standby, new].map(|other| Site { repository: site.repository.clone(), ..other });
     site.run(&["put a 1", "put b 2"]).await;
-    let (old, expected) = (site.json("backup create REPO").await, site.rows(None).await);
+    let old = site.json("backup create REPO").await;
+    let expected = site.rows(None).await;
     let mut follower = standby.follow("");
     standby.wait_applied(&site).await;
 

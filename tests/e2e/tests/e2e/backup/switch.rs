@@ -58,13 +58,16 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     source.wait_dropped("old").await;
     let builder = balanced(&[&source, &standby]).await;
     let client = builder.connect().await.unwrap().keyspace("app").await.unwrap();
-    let (id, idempotency) = (client.keyspace_id(), client.new_idempotency());
+    let id = client.keyspace_id();
+    let idempotency = client.new_idempotency();
     let put = WriteKind::Put { key: "k".into(), value: "1".into(), ttl_ms: None };
     let options = WriteOptions { idempotency: Some(idempotency.clone()), ..WriteOptions::default() };
     client.write(put.clone(), options.clone()).await.unwrap();
     let lock = client.lock_with("lock", LockOptions::default().ttl(HOUR)).await.unwrap().unwrap();
     let mut watch = client.watch(Interval::point("k")).await.unwrap();
-    let (txn, snapshot, pinned) = (client.begin(), client.snapshot(None), client.pinned());
+    let txn = client.begin();
+    let snapshot = client.snapshot(None);
+    let pinned = client.pinned();
     let mut scan = client.scan(ScanQuery::new(Interval::all()).page(1, 0));
     scan.next_page().await.unwrap();
     txn.put("lost", txn.get("k").await.unwrap().unwrap());
@@ -84,7 +87,8 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     assert_ended(scan.next_page().await, false);
     assert_ended(snapshot.get("k").await, false);
     assert_ended(pinned.get("k").await, false);
-    let (txn_id, start_ts) = (txn.id(), txn.start_ts().unwrap());
+    let txn_id = txn.id();
+    let start_ts = txn.start_ts().unwrap();
     assert_ended(txn.commit().await, false);
     assert!(lock.is_lost() && lock.check(&client.begin()).await.is_err());
     assert_ended(client.settle("k", &idempotency).await, true);
@@ -96,7 +100,8 @@ async fn a_running_client_follows_a_planned_switch_and_what_it_had_begun_ends() 
     let error = other.settle("k", &idempotency).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::IdempotencyExpired, true), "{error}");
     assert_eq!(other.abort_transaction(txn_id, "lost", start_ts).await.unwrap_err().reason, Reason::TxnTooOld);
-    let (applied, unsent) = (client.new_idempotency(), client.new_idempotency());
+    let applied = client.new_idempotency();
+    let unsent = client.new_idempotency();
     let options = WriteOptions { idempotency: Some(applied.clone()), ..WriteOptions::default() };
     client.write(WriteKind::Delete { key: "k".into() }, options).await.unwrap();
     std::assert_matches!(other.settle("k", &applied).await.unwrap(), Settled::Applied { .. });

@@ -25,11 +25,13 @@ async fn undo_a_range_delete(undo: impl FnOnce(&str) -> String, client_deletes: 
     load.commit().await.unwrap();
     let mut expected: BTreeMap<_, _> = site.rows(None).await.into_iter().map(|row| (row.0.clone(), row)).collect();
     site.json("backup create REPO").await;
-    let (line, is_done) = (undo(&site.expect("del a z", 0, "1500 keys deleted").await), Cell::new(false));
+    let line = undo(&site.expect("del a z", 0, "1500 keys deleted").await);
+    let is_done = Cell::new(false);
     let writing = async {
         for turn in (0..).take_while(|_| !is_done.get()) {
             // A third of the old keys, and some new ones.
-            let (key, value) = (key(turn * 111 % (KEYS + 300)), Bytes::from(turn.to_string()));
+            let key = key(turn * 111 % (KEYS + 300));
+            let value = Bytes::from(turn.to_string());
             site.client.put(key.clone(), value.clone()).await.unwrap();
             expected.insert(key.clone(), (key.clone(), value, None));
             if client_deletes && turn % 3 == 0 {
@@ -206,7 +208,8 @@ async fn an_encrypted_backup_restores_after_its_catalog_was_deleted() {
     let recipient = IDENTITY.split_whitespace().find(|word| word.starts_with("age1")).unwrap();
     let create = format!("backup create REPO --recipient {recipient}");
     site.run(&["put a 1", &create, "put b 2 --ttl 1h", &format!("{create} --incremental")]).await;
-    let (before, listed) = (site.rows(None).await, site.json("backup list REPO").await);
+    let before = site.rows(None).await;
+    let listed = site.json("backup list REPO").await;
     site.run(&["put a wrong", "del b"]).await;
 
     std::fs::remove_dir_all(format!("{}/catalog", site.repository)).unwrap();

@@ -22,8 +22,11 @@ async fn restores_equal_scans(moves: usize, faults: impl AsyncFnOnce(&Site, &Ban
     for node in source.cluster.node_ids() {
         writers.push(source.cluster.client_of(node).await.unwrap());
     }
-    let (report, stop, healed) = (Arc::new(BankReport::default()), CancellationToken::new(), CancellationToken::new());
-    let (interval, groups) = (Interval::new("g", End::Key("n".into())).unwrap(), source.cluster.data_groups());
+    let report = Arc::new(BankReport::default());
+    let stop = CancellationToken::new();
+    let healed = CancellationToken::new();
+    let interval = Interval::new("g", End::Key("n".into())).unwrap();
+    let groups = source.cluster.data_groups();
     let shuttle = Shuttle { client: source.client.clone(), interval, groups: [groups[0], groups[1]] };
     let backup = async |flags: &str| -> Timestamp {
         text(&source.json(&format!("backup create REPO {flags}")).await["at"]).parse().unwrap()

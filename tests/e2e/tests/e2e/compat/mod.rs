@@ -40,7 +40,8 @@ pub fn released_binary() -> PathBuf {
 
 /// The path of a release's `clients.sh`, and the variables that point it at the cluster's first node.
 fn port_variables(release: &str, cluster: &Cluster) -> Vec<(&'static str, String)> {
-    let (node, absolute) = (&cluster.nodes()[0], |path: PathBuf| path.canonicalize().unwrap().display().to_string());
+    let node = &cluster.nodes()[0];
+    let absolute = |path: PathBuf| path.canonicalize().unwrap().display().to_string();
     let mut variables = vec![
         ("CLIENTS", absolute(recorded(release, "clients.sh"))),
         ("DROVER", absolute(drover_binary().unwrap())),

@@ -45,7 +45,8 @@ async fn run(cluster: &Cluster, variables: &[(&str, String)], step: &str) -> Res
     shell.envs(cluster.certs_dir().map(|dir| ("DROVER_CERTS_DIR", dir))).envs(variables.iter().cloned());
     shell.current_dir(cluster.dir()).stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut child = shell.spawn().unwrap();
-    let (mut lines, mut facts) = (BufReader::new(child.stdout.take().unwrap()).lines(), Vec::new());
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut facts = Vec::new();
     let is_endless = line.starts_with('>');
     while let Some(text) = lines.next_line().await.unwrap() {
         facts.extend(fields("", &serde_json::from_str(&text).unwrap_or_else(|_| panic!("{line}: {text}"))));

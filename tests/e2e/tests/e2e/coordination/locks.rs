@@ -77,8 +77,8 @@ async fn a_command_runs_only_while_it_holds_the_lock() {
 #[ignore = "deep tier"]
 async fn a_holder_that_was_stopped_past_its_ttl_kills_its_command_and_leaves_the_new_lock() {
     let (_cluster, client, cli) = start(Cluster::builder().nodes(1)).await;
-    let (mut observer, mut writes) =
-        (client.observe("l").await.unwrap(), client.watch(Interval::point("l")).await.unwrap());
+    let mut observer = client.observe("l").await.unwrap();
+    let mut writes = client.watch(Interval::point("l")).await.unwrap();
     let mut old = script(&cli, "lock l --ttl 15s", &format!("trap '' TERM; {WITH_CHILD}"));
     let token: u64 = old.line().await.parse().unwrap();
     // A renewal keeps the token, and observers do not report it.

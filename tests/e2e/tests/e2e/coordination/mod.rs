@@ -20,7 +20,8 @@ use crate::upgrade::{OWN_VERSION, cluster_version};
 
 async fn start(builder: ClusterBuilder) -> (Cluster, Client, Cli) {
     let cluster = builder.start().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     cluster_version(&client, OWN_VERSION).await;
     (cluster, client, cli)
 }

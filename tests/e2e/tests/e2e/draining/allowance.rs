@@ -63,7 +63,8 @@ pub(super) async fn use_up_allowance(cluster: &Cluster) {
 
 /// Imitates Sidekiq's retries until one waits for space, and returns its connection.
 pub(super) async fn use_up_retries(cluster: &Cluster) -> Client {
-    let (mut client, mut observer) = (connect(cluster, 1).await, connect(cluster, 1).await);
+    let mut client = connect(cluster, 1).await;
+    let mut observer = connect(cluster, 1).await;
     let list = format!("CLIENT LIST ID {}", text(&mut client, "CLIENT ID").await);
     for number in 1..10 {
         send(&mut client, &format!("RPUSH queue:flood {}", job(2_000 + number, JOB_BYTES))).await;
@@ -98,7 +99,8 @@ pub(super) async fn grow_until_pops_stop(cluster: &Cluster) -> usize {
     let job = job(1, JOB_BYTES);
     expect(cluster, 1, &format!("XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "OK; 1-1").await;
     exceed_quota(cluster).await;
-    let (mut client, mut retries) = (connect(cluster, 1).await, 0);
+    let mut client = connect(cluster, 1).await;
+    let mut retries = 0;
     while !text(&mut client, "XREADGROUP GROUP g c STREAMS s >").await.starts_with("OOM") {
         expect(cluster, 1, &format!("XADD s 1-* job {job}"), "1-").await;
         retries += 1;
@@ -116,7 +118,8 @@ async fn expect(cluster: &Cluster, node: usize, unit: &str, expected: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_allowance() {
     let redis = Redis::start(Cluster::builder().data_groups(1)).await;
-    let (cluster, [a, b, c]) = (&redis.cluster, [1, 2, 3].map(|number| job(number, JOB_BYTES)));
+    let cluster = &redis.cluster;
+    let [a, b, c] = [1, 2, 3].map(|number| job(number, JOB_BYTES));
     expect(cluster, 1, &format!("RPUSH q {a} {b} {c} plain plain; HSET worker beat 1; LPOP q"), "5; 1; {").await;
     // A connection saves up no credit while there is space.
     let mut old = redis.client(1).await;
@@ -142,7 +145,8 @@ async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_a
     ] {
         expect(cluster, node, unit, expected).await;
     }
-    let (mut client, mut loaded) = (redis.client(1).await, 0);
+    let mut client = redis.client(1).await;
+    let mut loaded = 0;
     while !text(&mut client, &format!("SCRIPT LOAD return'{}'", job(loaded, JOB_BYTES))).await.starts_with("OOM") {
         loaded += 1;
         assert!(loaded < 5);
@@ -153,10 +157,12 @@ async fn a_taken_job_returns_through_any_node_after_producers_have_used_up_the_a
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_earns_only_the_bytes_that_have_left_the_database() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (cluster, [job, other]) = (&redis.cluster, ["j", "o"].map(|byte| byte.repeat(JOB_BYTES)));
+    let cluster = &redis.cluster;
+    let [job, other] = ["j", "o"].map(|byte| byte.repeat(JOB_BYTES));
     let lists = format!("RPUSH ring {job}; RPUSH q {job} {job} {job}");
     expect(cluster, 1, &format!("{lists}; XGROUP CREATE s g 0 MKSTREAM; XADD s 1-1 job {job}"), "1; 3; OK; 1-1").await;
-    let (mut early, named) = (redis.client(1).await, self::job(1, JOB_BYTES));
+    let mut early = redis.client(1).await;
+    let named = self::job(1, JOB_BYTES);
     text(&mut early, &format!("RPUSH ids {named}")).await;
     text(&mut early, "RPOPLPUSH ring ring").await;
     exceed_quota(cluster).await;
@@ -208,8 +214,10 @@ async fn a_new_worker_reserves_large_jobs_in_a_sorted_set_but_copies_none() {
 #[ignore = "deep tier"]
 async fn a_worker_that_grows_its_database_is_stopped_between_jobs() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (cluster, job) = (&redis.cluster, job(1, JOB_BYTES));
-    let (mut client, retries) = (redis.client(1).await, grow_until_pops_stop(cluster).await);
+    let cluster = &redis.cluster;
+    let job = job(1, JOB_BYTES);
+    let mut client = redis.client(1).await;
+    let retries = grow_until_pops_stop(cluster).await;
     assert!(retries * JOB_BYTES > 8 << 20, "{retries}");
     // A read that may block waits for space instead.
     let block = |ms| format!("XREADGROUP GROUP g c BLOCK {ms} STREAMS s >");
@@ -228,7 +236,8 @@ async fn wait_stored_credits(redis: &Redis, expected: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn credit_outlasts_a_restart_and_a_rollback_and_needs_no_id() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (cluster, [a, b]) = (&redis.cluster, [1, 2].map(|number| job(number, JOB_BYTES)));
+    let cluster = &redis.cluster;
+    let [a, b] = [1, 2].map(|number| job(number, JOB_BYTES));
     let others: String = (0..100).map(|number| format!(" {number}")).collect();
     expect(cluster, 1, &format!("RPUSH q {a} {b} plain plain{others}; LPOP q"), "104; {").await;
     exceed_quota(cluster).await;
@@ -253,7 +262,8 @@ async fn credit_outlasts_a_restart_and_a_rollback_and_needs_no_id() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_completion_that_does_not_fit_waits_for_space_with_the_commands_behind_it() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (cluster, worker) = (&redis.cluster, &mut redis.client(1).await);
+    let cluster = &redis.cluster;
+    let worker = &mut redis.client(1).await;
     text(worker, "RPUSH q:active 1 2").await;
     exceed_quota(cluster).await;
     use_up_allowance(cluster).await;
@@ -272,12 +282,14 @@ async fn a_completion_that_does_not_fit_waits_for_space_with_the_commands_behind
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_without_credit_waits_for_space_even_after_its_client_has_left() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (cluster, job) = (&redis.cluster, job(1, 10));
+    let cluster = &redis.cluster;
+    let job = job(1, 10);
     expect(cluster, 1, "RPUSH q x", "1").await;
     exceed_quota(cluster).await;
     use_up_allowance(cluster).await;
     use_up_heartbeats(cluster).await;
-    let (mut waiting, mut observer) = (use_up_retries(cluster).await, redis.client(1).await);
+    let mut waiting = use_up_retries(cluster).await;
+    let mut observer = redis.client(1).await;
     let mut wait_for = async |command: &str, expected: &str| {
         wait_for_match!(command, TIMEOUT, text(&mut observer, command).await, reply if reply.contains(expected));
     };

@@ -24,7 +24,8 @@ async fn expect(client: &mut drover_resp::Client, steps: &[(&str, &str)]) {
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
 async fn each_port_refuses_producers_and_admits_consumers_as_root() {
     let small = Small::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (node, dialer) = (small.cluster.node(NodeId(1)), small.cluster.dialer());
+    let node = small.cluster.node(NodeId(1));
+    let dialer = small.cluster.dialer();
     let aws = aws::Client::new(dialer.clone(), &node.aws_address()).with_timeout(3 * TIMEOUT);
     let etcd = etcd::dial(&dialer, &node.etcd_address());
     let mut producer = small.redis(1).await;

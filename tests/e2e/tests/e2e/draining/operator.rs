@@ -12,8 +12,10 @@ use crate::registered::all_can_move;
 async fn only_commands_that_add_data_are_refused_on_a_full_disk_as_root() {
     let table = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/draining/operator.txt"));
     let mut small = Small::start(Cluster::builder().nodes(1).data_groups(2).with_tls()).await;
-    let (cli, dir) = (Cli::of(&small.cluster), small.cluster.dir().display().to_string());
-    let (mut covered, mut fields) = (Vec::new(), Map::new());
+    let cli = Cli::of(&small.cluster);
+    let dir = small.cluster.dir().display().to_string();
+    let mut covered = Vec::new();
+    let mut fields = Map::new();
     for row in table.unwrap().lines().filter(|row| !row.is_empty() && !row.starts_with('#')) {
         let mut row = row.replace("DIR", &dir);
         for (name, value) in &fields {

@@ -99,7 +99,8 @@ async fn consumers_resume_after_using_up_their_part_of_the_reserve_as_root() {
     small.wait_reply(1, "SET k v", "OK").await;
     small.leave_free(1, 56).await;
     // The hold keeps all garbage until the consumer has stopped, however slow it is.
-    let (admin, mut is_held) = (small.cluster.client().await.unwrap(), true);
+    let admin = small.cluster.client().await.unwrap();
+    let mut is_held = true;
     admin.set_hold("test", None, 100 * TIMEOUT, "test").await.unwrap();
     let release = async || {
         if std::mem::take(&mut is_held) {
@@ -131,7 +132,8 @@ async fn the_sweeper_frees_a_list_that_is_deleted_on_a_full_disk_as_root() {
 #[ignore = "deep tier"]
 async fn the_next_backup_frees_a_drained_backlog_that_the_last_one_held_as_root() {
     let small = start(1, 320).await;
-    let (cli, mut client) = (Cli::of(&small.cluster), small.redis(1).await);
+    let cli = Cli::of(&small.cluster);
+    let mut client = small.redis(1).await;
     let backup = format!("backup create {}/backups --timeout 60s", small.cluster.dir().display());
     let first = cli.json(&backup).await;
     let jobs = produce(&mut client, 0..4_000).await;

@@ -35,7 +35,8 @@ async fn drain(library: impl Fn(&str) -> Command, roles: &[&str]) {
 
 async fn drain_once(library: impl Fn(&str) -> Command, roles: &[&str], has_quota: bool) {
     let small = Small::with_reserve(Cluster::builder().nodes(1).data_groups(1), RESERVE_MEGABYTES).await;
-    let (dir, address) = (small.cluster.dir().join("jobs"), small.cluster.node(NodeId(1)).redis_address());
+    let dir = small.cluster.dir().join("jobs");
+    let address = small.cluster.node(NodeId(1)).redis_address();
     let start = |role: &str| {
         let mut program = library(role);
         program.arg(role).env("PORT", address.rsplit(':').next().unwrap()).env("JOBS", JOBS.to_string());
@@ -140,7 +141,8 @@ fn celery_drains_a_full_disk_as_root() {
 fn celery_shuts_down_or_resumes_where_pops_have_stopped_as_root() {
     confined(async {
         let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-        let (cluster, dir) = (&redis.cluster, redis.cluster.dir().join("jobs"));
+        let cluster = &redis.cluster;
+        let dir = redis.cluster.dir().join("jobs");
         let address = cluster.node(NodeId(1)).redis_address();
         let start = |role: &str| {
             let mut celery = python("celery", "redis/draining_celery.py");

@@ -16,7 +16,8 @@ use crate::registered::all_live;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_group_takes_over_the_ranges_of_a_removed_one() {
     let mut cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap(), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap();
+    let cli = Cli::of(&cluster);
     all_live(&client, 3).await;
     set_policy(&client, QUICK).await;
     client.put("k", "v").await.unwrap();
@@ -104,7 +105,8 @@ async fn a_founder_resumes_after_a_crash_at_each_step_and_its_group_is_removed_i
 #[ignore = "deep tier"]
 async fn the_lost_target_of_a_move_can_be_removed_with_its_node() {
     let mut cluster = Cluster::builder().start_alone(None).await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap(), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap();
+    let cli = Cli::of(&cluster);
     set_policy(&client, &[("mode", "off"), ("dead_after", "2s"), QUICK[0]]).await;
     let lost = cluster.add_node(None).await.unwrap();
     for n in 0..40 {

@@ -21,9 +21,11 @@ async fn one_node_grows_to_five_splits_a_hot_range_heals_and_shrinks() {
     set_policy(&client, QUICK).await;
     // With two replicas per node, a third group fits only once there are five nodes.
     set_policy(&client, &[("dead_after", "8s"), ("group_load", "10"), ("max_replicas_per_node", "2")]).await;
-    let (bank, report) = (Bank { accounts: 26, initial_balance: 1_000 }, Arc::new(BankReport::default()));
+    let bank = Bank { accounts: 26, initial_balance: 1_000 };
+    let report = Arc::new(BankReport::default());
     bank.fill(&client).await.unwrap();
-    let (ledger, stop) = (Arc::new(Ledger::new()), CancellationToken::new());
+    let ledger = Arc::new(Ledger::new());
+    let stop = CancellationToken::new();
     let rows = ('a'..='z').cycle().zip(0u64..).map(|(letter, n)| (format!("{letter}/row/{n}").into(), "v".into()));
     let load = Load { rows, on_row: Arc::new(|_, _| {}) };
     let check = async |stage: &str| {

@@ -28,7 +28,8 @@ async fn the_planner_only_shows_its_plan_while_it_is_off_or_paused() {
     let mut cluster =
         Cluster::builder().nodes(1).data_groups(1).set("statistics.window_ms", 1_000).start().await.unwrap();
     cluster.join().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap(), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap();
+    let cli = Cli::of(&cluster);
     set_policy(&client, QUICK).await;
     let shows = async |line: &str, words: &str| {
         let found = async || Some(cli.text(line).await).filter(|text| !text.contains(words)).map_or(Ok(()), Err);
@@ -138,11 +139,13 @@ async fn a_large_group_splits_and_merges_again_once_it_is_small() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_and_its_index_end_in_one_group_unless_one_is_pinned() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).set("statistics.window_ms", 500).start().await.unwrap();
-    let (client, cli) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     // It depends on this machine's disk, whose free space may change between the two commands.
     let same_size = async || {
         let gibs = cli.json("balance show").await["group_bytes"].as_f64().unwrap() / f64::from(1 << 30);
-        let (limit, text) = (format!("limits: size {gibs:.1} GiB,"), cli.text("balance why group 2").await);
+        let limit = format!("limits: size {gibs:.1} GiB,");
+        let text = cli.text("balance why group 2").await;
         if text.contains(&limit) { Ok(()) } else { Err(format!("{limit} is not in {text}")) }
     };
     crate::upgrade::cluster_version(&client, crate::upgrade::OWN_VERSION).await;

@@ -48,7 +48,8 @@ async fn wait_led_by(cluster: &Cluster, client: &Client, nodes: &[u64]) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_learns_what_can_stop_and_keeps_the_leaders_in_one_zone() {
     let cluster = three_zones().set("raft.idle_after_ms", 1).start().await.unwrap();
-    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap());
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap();
     until(&cli, "health", 0, "survives: the loss of any one node, or of any one zone").await;
     assert_eq!(cli.text("node can-stop --zone c --wait 1m").await, "node 3 can stop now\n");
     let two = format!("node can-stop 1 {} --wait 1s", cluster.node(NodeId(2)).grpc_address());
@@ -101,7 +102,8 @@ async fn an_operator_learns_what_can_stop_and_keeps_the_leaders_in_one_zone() {
 async fn decommissioning_the_last_node_of_a_zone_warns_as_health_then_does() {
     let mut cluster = three_zones().start().await.unwrap();
     cluster.add_node(Some("a")).await.unwrap();
-    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap());
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap();
     set_policy(&client, QUICK).await;
     let result = wait_until("the decommissioning", TIMEOUT, async || {
         let result = cli.run("node decommission 3").await;

@@ -20,13 +20,15 @@ fn nested(levels: usize) -> Vec<u8> {
 }
 
 fn nested_json(levels: usize) -> String {
-    let (open, close) = (r#"{"success":[{"request_txn":"#.repeat(levels - 1), "}]}".repeat(levels - 1));
+    let open = r#"{"success":[{"request_txn":"#.repeat(levels - 1);
+    let close = "}]}".repeat(levels - 1);
     [&open, r#"{"success":[{"request_range":{"key":"YQ=="}}]}"#, &close].concat()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_request_gets_etcds_error_in_bounded_memory_and_keeps_its_connection() {
-    let (etcd, plain) = (Etcd::single().await, Dialer::default());
+    let etcd = Etcd::single().await;
+    let plain = Dialer::default();
     let node = etcd.cluster.node(NodeId(1));
     let before = node.peak_resident_bytes().unwrap();
     let mut grpc = Raw::http2(&plain, &etcd.address(1)).await;
@@ -84,7 +86,9 @@ async fn a_bad_request_gets_etcds_error_in_bounded_memory_and_keeps_its_connecti
 async fn a_stalled_client_loses_what_others_need() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("limits.inflight_bytes", "16MiB");
     let etcd = Etcd::start(builder.set("server.slow_client_timeout_ms", 300).set("server.max_connections", 5)).await;
-    let (plain, address, admin) = (Dialer::default(), etcd.address(1), etcd.cluster.node(NodeId(1)).admin_address());
+    let plain = Dialer::default();
+    let address = etcd.address(1);
+    let admin = etcd.cluster.node(NodeId(1)).admin_address();
     let mut raw = Raw::http2(&plain, &address).await;
     assert_eq!(
         raw.grpc("/etcdserverpb.KV/Put", stalled(header(8 << 20))).await.message(),
@@ -121,7 +125,8 @@ async fn unread_responses_that_consist_of_small_reads_hold_off_further_ones() {
     let etcd = Etcd::start(builder.set("server.slow_client_timeout_ms", "10m")).await;
     etcd.client(1).call(put("a", vec![0; 15 << 10])).await.unwrap();
     let request = pb::TxnRequest { success: vec![range("a").into(); 128], ..Default::default() }.encode_to_vec();
-    let (mut raw, mut unread) = (Raw::http2(&Dialer::default(), &etcd.address(1)).await, Vec::new());
+    let mut raw = Raw::http2(&Dialer::default(), &etcd.address(1)).await;
+    let mut unread = Vec::new();
     raw.headers.push(("grpc-timeout", "3S".to_owned()));
     loop {
         let response = raw.open("/etcdserverpb.KV/Txn", framed(&request)).await;

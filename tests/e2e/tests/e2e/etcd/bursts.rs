@@ -40,9 +40,11 @@ fn renewed(mut body: Bytes) -> Vec<(i64, i64)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_that_pile_up_during_a_pause_share_writes_and_each_gets_its_response() {
     let etcd = Etcd::single().await;
-    let (client, node) = (etcd.client(1), &etcd.cluster.nodes()[0]);
+    let client = etcd.client(1);
+    let node = &etcd.cluster.nodes()[0];
     let ids = [grant(&client, LONG_TTL).await, grant(&client, LONG_TTL).await].repeat(30_000);
-    let (mut raw, (sender, frames)) = (Raw::http2(&Dialer::default(), &etcd.address(1)).await, mpsc::unbounded());
+    let mut raw = Raw::http2(&Dialer::default(), &etcd.address(1)).await;
+    let (sender, frames) = mpsc::unbounded();
     let response = raw.open(pb::LeaseKeepAliveRequest::PATH, streamed(frames)).await;
     node.stop().unwrap();
     ids.iter().for_each(|id| sender.unbounded_send(renewal(*id)).unwrap());
@@ -60,7 +62,8 @@ async fn renewals_that_pile_up_during_a_pause_share_writes_and_each_gets_its_res
 async fn a_stream_that_the_node_cannot_read_yet_keeps_its_frames_and_its_connection() {
     let etcd = Etcd::single().await;
     let id = grant(&etcd.client(1), LONG_TTL).await;
-    let (mut raw, (sender, frames)) = (Raw::http2(&Dialer::default(), &etcd.address(1)).await, mpsc::unbounded());
+    let mut raw = Raw::http2(&Dialer::default(), &etcd.address(1)).await;
+    let (sender, frames) = mpsc::unbounded();
     let (sent, all_sent) = oneshot::channel::<()>();
     let end = stream::once(async { drop(sent) }).flat_map(|()| stream::empty());
     let response = raw.open(pb::LeaseKeepAliveRequest::PATH, streamed(frames.chain(end))).await;

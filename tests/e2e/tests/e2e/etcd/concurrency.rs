@@ -45,7 +45,8 @@ async fn wait_puts(client: &Client, expected: i64) {
 
 /// Starts a call, and waits until it has put its key.
 async fn enqueue<M: Method>(client: &Client, request: M) -> JoinHandle<Result<M::Response, Status>> {
-    let (before, caller) = (puts(client).await, client.clone());
+    let before = puts(client).await;
+    let caller = client.clone();
     let call = tokio::spawn(async move { timeout(TIMEOUT, caller.call(request)).await.unwrap() });
     wait_puts(client, before + 1).await;
     call
@@ -75,7 +76,8 @@ async fn waiters_win_in_order_unless_they_cancel(client: &Client) {
         assert_eq!(client.call(lock(255)).await.unwrap().key, "l/ff");
     }
     let held = puts(client).await;
-    let (cancelled, second) = (enqueue(client, lock(2)).await, enqueue(client, lock(1)).await);
+    let cancelled = enqueue(client, lock(2)).await;
+    let second = enqueue(client, lock(1)).await;
     let without_lease = enqueue(client, lock(0)).await;
     cancelled.abort();
     wait_puts(client, held + 2).await;
@@ -96,7 +98,8 @@ async fn an_observer_follows_the_leaders(client: &Client) {
     grant(client, [5, 4]).await;
     let observing = client.stream_at("/v3electionpb.Election/Observe", stream::iter([who.clone()]));
     let (observer, first) = tokio::join!(observing, client.call(campaign(5, "one")));
-    let (mut observer, leader) = (observer.unwrap(), first.unwrap().leader);
+    let mut observer = observer.unwrap();
+    let leader = first.unwrap().leader;
     let mut observed = async || timeout(TIMEOUT, observer.message()).await.unwrap().unwrap().unwrap().kv.unwrap();
     assert_eq!(observed().await.value, "one");
 
@@ -106,7 +109,8 @@ async fn an_observer_follows_the_leaders(client: &Client) {
     assert_eq!(observed().await.value, "two");
     assert_eq!(client.call(who.clone()).await.unwrap().kv.unwrap().value, "two");
     client.call(ResignRequest { leader: leader.clone() }).await.unwrap();
-    let (second, kv) = (second.await.unwrap().unwrap().leader.unwrap(), observed().await);
+    let second = second.await.unwrap().unwrap().leader.unwrap();
+    let kv = observed().await;
     assert_eq!((second.key, second.rev, second.lease), (kv.key, kv.create_revision, 4));
 
     revoke(client, 4).await;
@@ -125,12 +129,14 @@ async fn a_waiter_fails_when_its_lease_ends_and_a_retry_survives_the_cancelled_c
     grant(client, [1, 2, -26]).await;
     client.call(lock(1)).await.unwrap();
     client.call(campaign(1, "one")).await.unwrap();
-    let (locker, candidate) = (enqueue(client, lock(2)).await, enqueue(client, campaign(2, "two")).await);
+    let locker = enqueue(client, lock(2)).await;
+    let candidate = enqueue(client, campaign(2, "two")).await;
     revoke(client, 2).await;
     assert_eq!(locker.await.unwrap().unwrap_err().message(), "mutex: session is expired");
     assert_eq!(candidate.await.unwrap().unwrap_err().message(), "election: not leader");
 
-    let (cancelled, retry) = (enqueue(client, lock(-26)).await, enqueue(client, lock(-26)).await);
+    let cancelled = enqueue(client, lock(-26)).await;
+    let retry = enqueue(client, lock(-26)).await;
     wait_watches(&etcd, 4).await;
     cancelled.abort();
     wait_watches(&etcd, 2).await;
@@ -176,7 +182,8 @@ async fn a_lock_has_one_holder_while_its_keys_move() {
     grant(&etcd.client(1), 1..=6).await;
     let churn = etcd.churn().await.start(&["l/3", "l/5"]);
     let contend = async |lease: i64| {
-        let (client, mut turns) = (etcd.client(lease.unsigned_abs() % 3 + 1), 0);
+        let client = etcd.client(lease.unsigned_abs() % 3 + 1);
+        let mut turns = 0;
         while turns < 5 || churn.moves() < 4 {
             let key = client.call(lock(lease)).await.unwrap().key;
             for (before, value) in [("free", "held"), ("held", "free")] {

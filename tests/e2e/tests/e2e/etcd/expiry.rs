@@ -24,7 +24,8 @@ const UNNOTICED: Duration = Duration::from_secs(1);
 
 /// Grants a lease with one key, and renews it under a running reaper. Returns a time just before that renewal.
 async fn start_lease(etcd: &Etcd) -> (i64, Instant) {
-    let (client, native) = (etcd.client(1), etcd.native().await);
+    let client = etcd.client(1);
+    let native = etcd.native().await;
     let attempt = async || -> Result<_, Box<dyn std::error::Error>> {
         let id = client.call(pb::LeaseGrantRequest { id: 0, ttl: TTL.as_secs().cast_signed() }).await?.id;
         client.call(attach("key", id)).await?;
@@ -86,7 +87,8 @@ pub async fn confine_renewals(etcd: &Etcd) {
 async fn a_jump_of_cluster_time_does_not_shorten_a_lease() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(1).with_preload()).await;
     let client = etcd.client(1);
-    let (long, (id, renewed)) = (grant(&client, LONG_TTL).await, start_lease(&etcd).await);
+    let long = grant(&client, LONG_TTL).await;
+    let (id, renewed) = start_lease(&etcd).await;
     etcd.cluster.node(NodeId(1)).faults().set_day(86_400_000, NORMAL_RATE).unwrap();
     wait_no_keys(&client).await;
     assert!(renewed.elapsed() >= TTL);
@@ -97,7 +99,8 @@ async fn a_jump_of_cluster_time_does_not_shorten_a_lease() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reaper_finishes_a_revocation_that_a_crash_interrupted() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(2).set("txn.max_mutations", 6)).await;
-    let (client, node) = (etcd.client(1), etcd.cluster.node(NodeId(1)));
+    let client = etcd.client(1);
+    let node = etcd.cluster.node(NodeId(1));
     // Closing then writes to one group, and deleting the keys is the first two-phase commit.
     etcd.churn().await.place(b"a", GroupId(2)).await.unwrap();
     let id = grant(&client, LONG_TTL).await;
@@ -117,7 +120,9 @@ async fn the_reaper_finishes_a_revocation_that_a_crash_interrupted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_meets_a_closed_lease_first_deletes_its_keys() {
     let etcd = Etcd::single().await;
-    let (client, native, mut closed) = (etcd.client(1), etcd.native().await, row::Lease::open(LONG_TTL));
+    let client = etcd.client(1);
+    let native = etcd.native().await;
+    let mut closed = row::Lease::open(LONG_TTL);
     closed.is_closed = true;
     for id in 1..=5 {
         client.call(pb::LeaseGrantRequest { id, ttl: LONG_TTL }).await.unwrap();
@@ -145,7 +150,8 @@ async fn a_request_that_meets_a_closed_lease_first_deletes_its_keys() {
 #[ignore = "deep tier"]
 async fn a_lease_outlasts_a_pause_a_restart_and_a_detachment() {
     let etcd = Etcd::single().await;
-    let (node, native) = (etcd.cluster.node(NodeId(1)), etcd.native().await);
+    let node = etcd.cluster.node(NodeId(1));
+    let native = etcd.native().await;
     assert_outage_is_not_counted(&etcd, async |_| node.stop().unwrap(), async || node.resume().unwrap()).await;
     assert_outage_is_not_counted(&etcd, async |_| node.kill().unwrap(), async || node.start().unwrap()).await;
     let detach = async |_| drop(native.detach_keyspace("etcd", "test").await.unwrap());
@@ -169,7 +175,8 @@ async fn a_lease_outlasts_an_outage_of_its_renewal_row_or_of_group_1() {
 #[ignore = "deep tier"]
 async fn a_lease_outlasts_a_full_disk_as_root() {
     let (etcd, disk) = with_small_disk(NodeId(3)).await;
-    let (client, dir) = (etcd.client(1), etcd.cluster.node(NodeId(3)).data_dir());
+    let client = etcd.client(1);
+    let dir = etcd.cluster.node(NodeId(3)).data_dir();
     confine_renewals(&etcd).await;
     let fill = async |id| {
         // On a busy machine, filling the disk takes longer than the TTL.
@@ -195,7 +202,8 @@ async fn a_full_node_forwards_the_writes_of_its_clients_as_root() {
     disk.leave_free(17);
     wait_metric(&etcd.cluster.node(NodeId(1)).admin_address(), "drover_disk_full", |full| full == 1).await;
     etcd.cluster.lead_all(NodeId(2)).await.unwrap();
-    let (client, id) = (etcd.client(1), grant(&etcd.client(1), LONG_TTL).await);
+    let client = etcd.client(1);
+    let id = grant(&etcd.client(1), LONG_TTL).await;
     client.call(attach("key", id)).await.unwrap();
     assert_eq!(renew(&client, &[id]).await.unwrap(), [LONG_TTL]);
 }
@@ -204,7 +212,8 @@ async fn a_full_node_forwards_the_writes_of_its_clients_as_root() {
 #[ignore = "deep tier"]
 async fn a_lease_expires_whichever_nodes_lead_or_fail() {
     let etcd = Etcd::start(three_nodes()).await;
-    let (cluster, client) = (&etcd.cluster, etcd.client(1));
+    let cluster = &etcd.cluster;
+    let client = etcd.client(1);
     let (_, renewed) = start_lease(&etcd).await;
     let rotate = async {
         for node in (1..=3).cycle() {
@@ -231,8 +240,11 @@ async fn a_lease_expires_whichever_nodes_lead_or_fail() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn ten_thousand_leases_live_on_one_stream_and_then_expire_together() {
-    let (etcd, ttl) = (Etcd::single().await, Duration::from_secs(40));
-    let (client, seconds, mut ids) = (etcd.client(1), ttl.as_secs().cast_signed(), Vec::new());
+    let etcd = Etcd::single().await;
+    let ttl = Duration::from_secs(40);
+    let client = etcd.client(1);
+    let seconds = ttl.as_secs().cast_signed();
+    let mut ids = Vec::new();
     let started = Instant::now();
     while ids.len() < 10_000 || started.elapsed() < ttl + TTL {
         let grants = stream::iter(ids.len()..10_000).take(2_500).map(|_| grant(&client, seconds));

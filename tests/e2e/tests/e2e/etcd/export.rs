@@ -34,7 +34,8 @@ impl<'a> Target<'a> {
 
     /// Follows the manual: restores a new etcd with the options that the export names when it refuses that one.
     pub async fn prepare(drover: &'a Etcd, urls: &[&str], flags: &str) -> Self {
-        let (new, dir) = (Self::start(drover, &[], "").await, drover.cluster.dir().display());
+        let new = Self::start(drover, &[], "").await;
+        let dir = drover.cluster.dir().display();
         let refusal = new.assert_export("", 4, "has not compacted").await;
         let restore = refusal.split('`').nth(1).unwrap().strip_prefix("etcdutl ").unwrap();
         new.etcdctl(&format!("snapshot save {dir}/empty.db")).await;
@@ -47,7 +48,8 @@ impl<'a> Target<'a> {
     }
 
     fn line(&self, quiet: &str) -> String {
-        let (url, from) = (self.reference.address(), self.drover.address(1));
+        let url = self.reference.address();
+        let from = self.drover.address(1);
         format!("etcd export {url} --from {from} --timeout 60s --quiet-for {quiet}")
     }
 
@@ -93,7 +95,8 @@ async fn by_creation(client: &Client) -> Vec<(Bytes, Bytes, i64)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_export_keeps_leases_and_the_order_of_creation_and_continues_above_drovers_revisions() {
     let drover = Etcd::single().await;
-    let (source, target) = (drover.client(1), Target::prepare(&drover, &[], "").await);
+    let source = drover.client(1);
+    let target = Target::prepare(&drover, &[], "").await;
     for id in 1..=3 {
         grant(&source, id, 3_600 * id).await;
     }
@@ -119,7 +122,8 @@ async fn an_export_keeps_leases_and_the_order_of_creation_and_continues_above_dr
 #[ignore = "deep tier"]
 async fn an_export_fails_for_a_write_to_either_side_but_not_for_a_lease_that_ends() {
     let drover = Etcd::single().await;
-    let (source, target) = (drover.client(1), Target::prepare(&drover, &[], "").await);
+    let source = drover.client(1);
+    let target = Target::prepare(&drover, &[], "").await;
     grant(&source, 1, 3_600).await;
     for key in ["first", "second"] {
         put_leased(&source, key, 1).await;
@@ -159,8 +163,10 @@ async fn an_export_fails_for_a_write_to_either_side_but_not_for_a_lease_that_end
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn an_export_authenticates_to_both_sides_and_refuses_a_user_who_cannot_read_all_keys() {
-    let (drover, port) = (Etcd::start(Cluster::builder().nodes(1).with_tls()).await, Port::take().unwrap());
-    let (dir, url) = (drover.cluster.certs_dir().unwrap().display(), format!("https://{}", port.address()));
+    let drover = Etcd::start(Cluster::builder().nodes(1).with_tls()).await;
+    let port = Port::take().unwrap();
+    let dir = drover.cluster.certs_dir().unwrap().display();
+    let url = format!("https://{}", port.address());
     let tls = format!("--cert-file {dir}/node.crt --key-file {dir}/node.key --trusted-ca-file {dir}/ca.crt");
     let target = Target::prepare(&drover, &[&url], &format!("{tls} --client-cert-auth --bcrypt-cost 4")).await;
     let cli = Cli::of(&drover.cluster);
@@ -193,7 +199,8 @@ async fn an_export_authenticates_to_both_sides_and_refuses_a_user_who_cannot_rea
 #[ignore = "deep tier"]
 async fn an_export_copies_20_000_keys_and_values_of_200_kb_during_moves() {
     let drover = Etcd::single().await;
-    let (source, target) = (drover.client(1), Target::prepare(&drover, &[], "").await);
+    let source = drover.client(1);
+    let target = Target::prepare(&drover, &[], "").await;
     put_leased(&source, "first", 0).await;
     for lease in 1..=200 {
         grant(&source, lease, 3_600).await;
@@ -216,7 +223,8 @@ async fn an_export_copies_20_000_keys_and_values_of_200_kb_during_moves() {
 #[ignore = "deep tier"]
 async fn an_export_reads_from_the_last_release_and_notices_a_write_whichever_release_leads() {
     let drover = Etcd::of(mixed::start(with_all_ports(Cluster::builder()).data_groups(1)).await.0);
-    let (source, target) = (drover.client(OLD.0), Target::prepare(&drover, &[], "").await);
+    let source = drover.client(OLD.0);
+    let target = Target::prepare(&drover, &[], "").await;
     grant(&source, 1, 3_600).await;
     put_leased(&source, "first", 1).await;
     target.assert_export("", 0, "verified 1 key").await;

@@ -40,7 +40,8 @@ pub async fn place_leaders(etcd: &Etcd, client: &Client) {
 
 /// Puts `keys` and reads all rows if `b` has this version. Otherwise it puts `a`.
 fn if_version(version: i64, keys: &[&'static str]) -> pb::TxnRequest {
-    let (target, target_union) = (CompareTarget::Version.into(), Some(TargetUnion::Version(version)));
+    let target = CompareTarget::Version.into();
+    let target_union = Some(TargetUnion::Version(version));
     pb::TxnRequest {
         compare: vec![pb::Compare { key: "b".into(), target, target_union, ..Default::default() }],
         success: keys.iter().map(|key| put(*key, vec![7; 4_000]).into()).chain([range_all().into()]).collect(),
@@ -49,7 +50,8 @@ fn if_version(version: i64, keys: &[&'static str]) -> pb::TxnRequest {
 }
 
 async fn assert_succeeded_once(client: &Client, mut response: pb::TxnResponse, versions: &[i64]) {
-    let (rows, header) = (all(client).await, response.header.unwrap());
+    let rows = all(client).await;
+    let header = response.header.unwrap();
     assert_eq!(Vec::from_iter(rows.iter().map(|kv| kv.version)), versions);
     assert_eq!((response.succeeded, header.member_id, header.revision), (true, 1, rows[0].mod_revision));
     std::assert_matches!(response.responses.pop().unwrap().response, Some(Response::ResponseRange(read)) if read.kvs == rows);
@@ -60,8 +62,9 @@ async fn leased_puts_and_txns_take_one_request_to_the_leader_and_do_not_conflict
     let etcd = Etcd::start(Cluster::builder().nodes(2).data_groups(1).set("raft.preset", "regions")).await;
     let clients @ [client, other] = &[etcd.client(1), etcd.client(2)];
     place_leaders(&etcd, client).await;
-    let (first, second, returned) =
-        (grant(other, LONG_TTL).await, grant(client, LONG_TTL).await, forwarded(&etcd, "returned").await);
+    let first = grant(other, LONG_TTL).await;
+    let second = grant(client, LONG_TTL).await;
+    let returned = forwarded(&etcd, "returned").await;
     // A put that is not forwarded is one commit.
     for (key, lease, previous, forwards) in [
         ("b", first, None, 1.0),
@@ -95,7 +98,8 @@ async fn leased_puts_and_txns_take_one_request_to_the_leader_and_do_not_conflict
 async fn a_txn_applies_once_and_gets_its_response_if_its_executor_stalls() {
     let builder = Cluster::builder().nodes(2).data_groups(2).with_tls();
     let etcd = Etcd::start(builder.set("raft.preset", "regions")).await;
-    let (admin, executor) = (etcd.native().await, etcd.cluster.node(EXECUTOR));
+    let admin = etcd.native().await;
+    let executor = etcd.cluster.node(EXECUTOR);
     let grants = [Grant::ReadIn("etcd".into(), "".into()), Grant::WriteIn("etcd".into(), "".into())];
     admin.create_role("app", &grants).await.unwrap();
     admin.create_user("app", &["app"]).await.unwrap();
@@ -107,7 +111,8 @@ async fn a_txn_applies_once_and_gets_its_response_if_its_executor_stalls() {
         (TxnEntry::Decide, Moment::Answered, &["z", "b"], &[3, 1]),
     ] {
         place_leaders(&etcd, &client).await;
-        let (point, before) = (CrashPoint::Txn(entry, moment), forwarded(&etcd, "settled").await);
+        let point = CrashPoint::Txn(entry, moment);
+        let before = forwarded(&etcd, "settled").await;
         executor.arm(None, Some(point)).unwrap();
         let depose = async {
             executor.wait_held(point, 1, TIMEOUT).await.unwrap();
@@ -124,7 +129,8 @@ async fn a_txn_applies_once_and_gets_its_response_if_its_executor_stalls() {
 #[ignore = "deep tier"]
 async fn a_txn_applies_once_and_gets_its_response_if_its_executor_dies_or_is_paused() {
     let etcd = Etcd::start(Cluster::builder().data_groups(1)).await;
-    let (client, executor) = (etcd.client(1), etcd.cluster.node(EXECUTOR));
+    let client = etcd.client(1);
+    let executor = etcd.cluster.node(EXECUTOR);
     place_leaders(&etcd, &client).await;
     executor.stop().unwrap();
     let response = client.call(if_version(0, &["b"])).await.unwrap();

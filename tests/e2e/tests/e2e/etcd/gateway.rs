@@ -91,13 +91,16 @@ fn comparable(value: Value) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_gateway_answers_as_etcd_does_on_one_connection_of_either_http_version() {
     let node = drover_testkit::Cluster::builder().nodes(1).set("etcd.version", "3.5.16");
-    let ((etcd, reference), plain) = (tokio::join!(Etcd::start(node), ReferenceEtcd::start(&[])), Dialer::default());
-    let (reference, address) = (reference.unwrap(), etcd.address(1));
+    let (etcd, reference) = tokio::join!(Etcd::start(node), ReferenceEtcd::start(&[]));
+    let plain = Dialer::default();
+    let reference = reference.unwrap();
+    let address = etcd.address(1);
     super::port::wait_health(&address, 200).await;
     let mut theirs = Raw::http1(&plain, &reference.address()).await;
     for mut ours in [Raw::http1(&plain, &address).await, Raw::http2(&plain, &address).await] {
         for line in SCRIPT.lines() {
-            let ((status, body), expected) = (ours.json(line).await, theirs.json(line).await);
+            let (status, body) = ours.json(line).await;
+            let expected = theirs.json(line).await;
             assert_eq!(body["error"], body["message"]);
             assert_eq!((status, comparable(body)), (expected.0, comparable(expected.1)), "{line}");
         }
@@ -105,15 +108,18 @@ async fn the_gateway_answers_as_etcd_does_on_one_connection_of_either_http_versi
     }
     let mut ours = Raw::http1(&plain, &address).await;
     for line in USERS.lines().map(|line| format!("POST /v3/auth/{line}")) {
-        let ((status, body), expected) = (ours.json(&line).await, theirs.json(&line).await);
+        let (status, body) = ours.json(&line).await;
+        let expected = theirs.json(&line).await;
         assert_eq!((status, comparable(body)), (expected.0, comparable(expected.1)), "{line}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_has_one_result_per_chunk_and_ends_with_its_client_or_its_attachment() {
-    let (etcd, plain) = (Etcd::single().await, Dialer::default());
-    let (address, admin) = (etcd.address(1), etcd.cluster.node(NodeId(1)).admin_address());
+    let etcd = Etcd::single().await;
+    let plain = Dialer::default();
+    let address = etcd.address(1);
+    let admin = etcd.cluster.node(NodeId(1)).admin_address();
     let connect = || Raw::http1(&plain, &address);
     let (parts, body) = mpsc::unbounded();
     parts.unbounded_send(r#" {"create_request":{"key":"YQ=="}} {"create_req"#.into()).unwrap();

@@ -36,7 +36,8 @@ async fn puts_with_and_without_a_lease_form_one_chain_of_versions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn txns_that_share_a_key_do_not_conflict_and_keep_their_own_revisions() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(2)).await;
-    let (client, churn) = (etcd.client(1), etcd.churn().await);
+    let client = etcd.client(1);
+    let churn = etcd.churn().await;
     churn.place(b"a", churn.groups[0]).await.unwrap();
     churn.place(b"z", churn.groups[1]).await.unwrap();
     let requests = async || metric(&etcd.cluster, "drover_request_seconds_count").await;
@@ -75,12 +76,13 @@ async fn txns_that_share_a_key_do_not_conflict_and_keep_their_own_revisions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_txn_fails_if_a_compared_revision_changes_before_its_commit() {
     let etcd = Etcd::start(Cluster::builder().nodes(2).data_groups(1)).await;
-    let (node, point) = (&etcd.cluster.nodes()[0], CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent));
-    let (target, target_union) =
-        (pb::compare::CompareTarget::Mod.into(), Some(pb::compare::TargetUnion::ModRevision(0)));
+    let node = &etcd.cluster.nodes()[0];
+    let point = CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent);
+    let target = pb::compare::CompareTarget::Mod.into();
+    let target_union = Some(pb::compare::TargetUnion::ModRevision(0));
     let compare = vec![pb::Compare { key: "k".into(), target, target_union, ..Default::default() }];
-    let (client, txn) =
-        (etcd.client(1), pb::TxnRequest { compare, success: vec![put("l", "v").into()], failure: vec![] });
+    let client = etcd.client(1);
+    let txn = pb::TxnRequest { compare, success: vec![put("l", "v").into()], failure: vec![] };
     etcd.cluster.lead(etcd.cluster.data_groups()[0], node.id(), TIMEOUT).await.unwrap();
     node.arm(None, Some(point)).unwrap();
     let overtake = async {

@@ -93,7 +93,8 @@ pub async fn assert_ends(child: Child, code: i32, why: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_follows_writes_and_a_compaction_and_keeps_revisions_and_leases() {
     let setup = Setup::start(&[], &[]).await;
-    let (source, drover) = (&setup.source, setup.drover.client(1));
+    let source = &setup.source;
+    let drover = setup.drover.client(1);
     for id in [1, -2] {
         grant(source, id, 3_600).await;
     }
@@ -128,7 +129,8 @@ async fn an_import_follows_writes_and_a_compaction_and_keeps_revisions_and_lease
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_that_stops_says_why_and_stays_closed_until_a_rerun_completes_it() {
     let setup = Setup::start(&[], &[]).await;
-    let (source, now) = (&setup.source, setup.line("--cut-over --quiet-for 1ms"));
+    let source = &setup.source;
+    let now = setup.line("--cut-over --quiet-for 1ms");
     setup.assert_fails(&setup.line(""), 2, "--cut-over-when").await;
     setup.assert_fails(&format!("{now} --keyspace default"), 4, "does not serve etcd").await;
     setup.drover.client(1).call(put("own", "v")).await.unwrap();
@@ -166,14 +168,17 @@ async fn an_import_that_stops_says_why_and_stays_closed_until_a_rerun_completes_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_authenticates_with_a_certificate_or_a_password() {
-    let (dir, port) = (tempfile::tempdir().unwrap(), Port::take().unwrap());
-    let (authority, validity) = (Authority::new(dir.path(), None), valid_for(Duration::from_secs(86_400)));
+    let dir = tempfile::tempdir().unwrap();
+    let port = Port::take().unwrap();
+    let authority = Authority::new(dir.path(), None);
+    let validity = valid_for(Duration::from_secs(86_400));
     authority.create(validity).unwrap();
     for holder in [Holder::node(&["127.0.0.1"]), Holder::user("root")] {
         authority.issue(&holder.unwrap(), validity, Existing::Refuse).unwrap();
     }
     std::fs::write(dir.path().join("password"), "secret\n").unwrap();
-    let (dir, url) = (dir.path().display(), format!("https://{}", port.address()));
+    let dir = dir.path().display();
+    let url = format!("https://{}", port.address());
     let flags = format!(
         "--cert-file {dir}/node.crt --key-file {dir}/node.key --trusted-ca-file {dir}/ca.crt --client-cert-auth \
          --bcrypt-cost 4"
@@ -203,7 +208,8 @@ async fn an_import_authenticates_with_a_certificate_or_a_password() {
 #[ignore = "deep tier"]
 async fn an_import_copes_with_large_values_moves_and_leases_that_expire_during_the_cut_over() {
     let setup = Setup::start(&[], &[]).await;
-    let (source, large) = (&setup.source, Bytes::from(vec![7; 1 << 20]));
+    let source = &setup.source;
+    let large = Bytes::from(vec![7; 1 << 20]);
     // The pages have grown on the small keys when they reach the large ones.
     for n in 0..240 {
         put_leased(source, format!("a{n}"), 0).await;

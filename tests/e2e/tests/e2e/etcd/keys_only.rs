@@ -8,7 +8,8 @@ use super::{Etcd, put, range_all};
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_and_counts_of_large_values_are_exact_on_every_node_and_at_every_revision() {
     let etcd = Etcd::start(Cluster::builder().nodes(3)).await;
-    let (client, mut states) = (etcd.client(1), Vec::new());
+    let client = etcd.client(1);
+    let mut states = Vec::new();
     let lease = client.call(pb::LeaseGrantRequest { ttl: 600, id: i64::MAX }).await.unwrap().id;
     for round in 0..3 {
         for n in round * 10..round * 10 + 30 {

@@ -64,7 +64,8 @@ async fn responses_of_every_shape_may_exceed_the_memory_for_requests() {
         assert!(all.kvs == rows && (all.count, all.more) == (60, false));
     }
     for target in [SortTarget::Key, SortTarget::Mod] {
-        let (sort_target, sort_order) = (target.into(), SortOrder::Descend.into());
+        let sort_target = target.into();
+        let sort_order = SortOrder::Descend.into();
         let page = client.call(pb::RangeRequest { limit: 50, sort_target, sort_order, ..range_all() }).await.unwrap();
         assert!(page.kvs.iter().eq(rows[10..].iter().rev()) && (page.count, page.more) == (60, true), "{target:?}");
     }
@@ -104,7 +105,8 @@ async fn a_response_has_up_to_2_gib_in_bounded_memory() {
     fill(&etcd.client(1), 20, 1 << 20, 1).await;
     let refused = etcd.client(1).call(always(vec![range_all(); 103])).await.map(drop).unwrap_err();
     assert!(refused.code() == Code::ResourceExhausted && refused.message().contains("2 GiB"), "{refused}");
-    let (mut raw, mut bytes) = (Raw::http2(&Dialer::default(), &etcd.address(1)).await, 0);
+    let mut raw = Raw::http2(&Dialer::default(), &etcd.address(1)).await;
+    let mut bytes = 0;
     let mut response = raw.open("/etcdserverpb.KV/Txn", framed(&always(vec![range_all(); 102]).encode_to_vec())).await;
     while let Some(frame) = response.frame().await {
         bytes += frame.unwrap().data_ref().map_or(0, |data| data.len());
@@ -117,7 +119,8 @@ async fn a_response_has_up_to_2_gib_in_bounded_memory() {
 async fn a_range_delete_may_write_ten_times_as_much_as_a_request() {
     let builder = Cluster::builder().nodes(1).data_groups(2).set("etcd.max_txn_ops", 500);
     let etcd = Etcd::start(builder.set("txn.max_mutations", 500)).await;
-    let (client, churn) = (&etcd.client(1), etcd.churn().await);
+    let client = &etcd.client(1);
+    let churn = etcd.churn().await;
     churn.place(key(0).as_bytes(), churn.groups[0]).await.unwrap();
     churn.place(key(250).as_bytes(), churn.groups[1]).await.unwrap();
     let too_many = client.call(always((0..501).map(key).map(range))).await.unwrap_err();

@@ -106,7 +106,8 @@ async fn responses_limits_and_errors_are_those_of_etcd() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoke_that_races_with_puts_leaves_no_attached_key_and_deletes_no_other() {
     let etcd = Etcd::single().await;
-    let (client, churning) = (&etcd.client(1), etcd.churn().await.start(&["\0\0l", "a"]));
+    let client = &etcd.client(1);
+    let churning = etcd.churn().await.start(&["\0\0l", "a"]);
     let other = grant(client, LONG_TTL).await;
     for round in 0..10 {
         let id = grant(client, LONG_TTL).await;
@@ -149,7 +150,8 @@ async fn only_a_lease_beyond_the_transaction_limits_takes_several_revisions() {
             client.call(pb::PutRequest { lease: id, ..request }).await.unwrap();
         }
         let before = client.call(range("a")).await.unwrap().header.unwrap().revision;
-        let (mut low, mut high) = (before, revoke(&client, id).await.unwrap());
+        let mut low = before;
+        let mut high = revoke(&client, id).await.unwrap();
         assert_eq!(count(&client, high).await, 0);
         // The reaper may have deleted the last keys first, below the revision of the response.
         while high - low > 1 {
@@ -164,7 +166,8 @@ async fn only_a_lease_beyond_the_transaction_limits_takes_several_revisions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn revoking_needs_write_and_listing_needs_read_on_every_key() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(1).with_tls().set("txn.max_mutations", 8)).await;
-    let (root, admin) = (etcd.client(1), etcd.native().await);
+    let root = etcd.client(1);
+    let admin = etcd.native().await;
     let user = async |name, grant| {
         admin.create_role(name, &[grant]).await.unwrap();
         admin.create_user(name, &[name]).await.unwrap();
@@ -200,9 +203,10 @@ async fn a_create_with_a_known_lease_is_one_request_and_notices_an_existing_key_
     let client = etcd.client(1);
     let lease = grant(&client, LONG_TTL).await;
     let create = async |number: u32| {
-        let (key, target) = (Bytes::from(number.to_string()), pb::compare::CompareTarget::Mod.into());
-        let (success, target_union) =
-            (vec![attach(key.clone(), lease).into()], Some(pb::compare::TargetUnion::ModRevision(0)));
+        let key = Bytes::from(number.to_string());
+        let target = pb::compare::CompareTarget::Mod.into();
+        let success = vec![attach(key.clone(), lease).into()];
+        let target_union = Some(pb::compare::TargetUnion::ModRevision(0));
         let compare = vec![pb::Compare { key, target, target_union, ..Default::default() }];
         client.call(pb::TxnRequest { compare, success, failure: Vec::new() }).await
     };
@@ -226,8 +230,10 @@ async fn a_create_with_a_known_lease_is_one_request_and_notices_an_existing_key_
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_with_a_known_lease_fails_if_a_revocation_overtakes_it() {
     let etcd = Etcd::start(Cluster::builder().nodes(2).data_groups(1)).await;
-    let (client, node) = (etcd.client(1), &etcd.cluster.nodes()[0]);
-    let (lease, point) = (grant(&client, LONG_TTL).await, CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent));
+    let client = etcd.client(1);
+    let node = &etcd.cluster.nodes()[0];
+    let lease = grant(&client, LONG_TTL).await;
+    let point = CrashPoint::Txn(TxnEntry::Commit, Moment::Unsent);
     client.call(attach("old", lease)).await.unwrap();
     node.arm(None, Some(point)).unwrap();
     let overtake = async {
@@ -245,7 +251,8 @@ async fn a_put_with_a_known_lease_fails_if_a_revocation_overtakes_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_known_lease_stays_ended_after_a_move_a_merge_its_expiry_or_a_drop() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(2)).await;
-    let (client, churn) = (etcd.client(1), etcd.churn().await);
+    let client = etcd.client(1);
+    let churn = etcd.churn().await;
     let known = async |key: &'static str, ttl| {
         let lease = grant(&client, ttl).await;
         client.call(attach(key, lease)).await.unwrap();
@@ -254,7 +261,8 @@ async fn a_known_lease_stays_ended_after_a_move_a_merge_its_expiry_or_a_drop() {
     let assert_ended = async |lease| {
         assert_refused(client.call(attach("k", lease)).await, Code::NotFound, "requested lease not found")
     };
-    let (live, expiring) = (known("live", LONG_TTL).await, known("expiring", 4).await);
+    let live = known("live", LONG_TTL).await;
+    let expiring = known("expiring", 4).await;
     let revoked = join_all([(); 3].map(|()| known("k", LONG_TTL))).await;
     for lease in &revoked {
         revoke(&client, *lease).await.unwrap();

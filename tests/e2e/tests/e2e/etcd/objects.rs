@@ -40,20 +40,23 @@ async fn state(client: &Client) -> BTreeMap<Bytes, Bytes> {
 }
 
 async fn copy_to_old(etcd: &Etcd) {
-    let (cli, repository) = (Cli::of(&etcd.cluster), etcd.cluster.dir().join("backups"));
+    let cli = Cli::of(&etcd.cluster);
+    let repository = etcd.cluster.dir().join("backups");
     expect(&cli, &format!("backup create {}", repository.display()), 0, "").await;
     expect(&cli, &format!("restore {} --to-keyspace old", repository.display()), 0, "").await;
 }
 
 async fn undo_a_deleted_prefix(from_backup: bool) {
     let etcd = Etcd::single().await;
-    let (client, cli) = (etcd.client(1), Cli::of(&etcd.cluster));
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
     let key = |number: usize| Bytes::from(format!("{PODS}{number:03}"));
     for first in (0..KEYS).step_by(100) {
         let success = (first..first + 100).map(|n| put(key(n), format!("{n:4096}")).into()).collect();
         client.call(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
     }
-    let (mut model, to) = (state(&client).await, now(&etcd).await);
+    let mut model = state(&client).await;
+    let to = now(&etcd).await;
     let mut source = format!("--to {to}");
     if from_backup {
         copy_to_old(&etcd).await;
@@ -65,7 +68,8 @@ async fn undo_a_deleted_prefix(from_backup: bool) {
         .call(pb::DeleteRangeRequest { key: PODS.into(), range_end: range_end.clone(), prev_kv: false })
         .await
         .unwrap();
-    let (until, deleted) = (now(&etcd).await, revision(&client).await);
+    let until = now(&etcd).await;
+    let deleted = revision(&client).await;
     client.call(pb::CompactionRequest { revision: deleted, physical: false }).await.unwrap();
     let create =
         pb::WatchCreateRequest { key: PODS.into(), range_end, start_revision: deleted + 1, ..Default::default() };
@@ -96,7 +100,8 @@ async fn undo_a_deleted_prefix(from_backup: bool) {
     let (output, ()) = tokio::join!(revert, write);
     assert!(state(&client).await == model, "{output}");
 
-    let (mut watched, mut revisions) = (BTreeMap::new(), BTreeSet::new());
+    let mut watched = BTreeMap::new();
+    let mut revisions = BTreeSet::new();
     while watched != model {
         for event in tokio::time::timeout(TIMEOUT, watch.message()).await.unwrap().unwrap().unwrap().events {
             let kv = event.kv.unwrap();
@@ -123,21 +128,24 @@ async fn a_deleted_prefix_returns_from_a_backup_while_a_client_writes_and_watche
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revert_overwrites_only_with_until_and_respects_leases_and_locks() {
     let etcd = Etcd::single().await;
-    let (client, cli) = (etcd.client(1), Cli::of(&etcd.cluster));
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
     for id in 1..=3 {
         grant(&client, id, 3_600).await;
     }
     for (key, lease) in [("\0changed", 0), ("ended", 2), ("leader", 1), ("leased", 1), ("lock/1", 1)] {
         put_leased(&client, key, lease).await;
     }
-    let (old, to) = (state(&client).await, now(&etcd).await);
+    let old = state(&client).await;
+    let to = now(&etcd).await;
     client.call(pb::LeaseRevokeRequest { id: 2 }).await.unwrap();
     delete(&client, "leased").await;
     delete(&client, "lock/1").await;
     for (key, lease) in [("\0changed", 0), ("added", 0), ("leader", 3), ("lock/3", 3)] {
         put_leased(&client, key, lease).await;
     }
-    let (line, until) = (format!("revert --all --to {to} --yes"), now(&etcd).await);
+    let line = format!("revert --all --to {to} --yes");
+    let until = now(&etcd).await;
     expect(&cli, &line, 0, "4 kept, because without --until").await;
     assert_eq!(attached_keys(&client, 1).await.unwrap().1, ["leased"]);
 
@@ -176,7 +184,9 @@ async fn a_revert_overwrites_only_with_until_and_respects_leases_and_locks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_listed_and_shown_with_their_history() {
     let etcd = Etcd::single().await;
-    let (client, cli, large) = (etcd.client(1), Cli::of(&etcd.cluster), "x".repeat(1_100_000));
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
+    let large = "x".repeat(1_100_000);
     grant(&client, 255, 3_600).await;
     put_leased(&client, "leased", 255).await;
     client.call(put("k", "one")).await.unwrap();
@@ -206,7 +216,9 @@ async fn keys_are_listed_and_shown_with_their_history() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_is_not_reverted_to_before_its_creation_or_its_restore() {
     let redis = crate::redis::Redis::start(Cluster::builder().nodes(1).data_groups(1).etcd()).await;
-    let (cli, native, mut client) = (Cli::of(&redis.cluster), redis.native().await, redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let native = redis.native().await;
+    let mut client = redis.client(1).await;
     let mut send = async |lines: &[&str]| {
         for line in lines {
             assert_eq!(crate::redis::text(&mut client, line).await, "OK");
@@ -238,7 +250,9 @@ async fn a_database_is_not_reverted_to_before_its_creation_or_its_restore() {
 async fn a_revert_reaches_into_kept_history_and_warns_once_that_is_gone() {
     let node = Cluster::builder().nodes(1).data_groups(1).set("storage.flush_interval_ms", "2s");
     let etcd = Etcd::start(node.set("storage.gc_retention_ms", "10s").set("limits.default_deadline_ms", "10s")).await;
-    let (client, cli, native) = (etcd.client(1), Cli::of(&etcd.cluster), etcd.native().await);
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
+    let native = etcd.native().await;
     for key in ["a", "b"] {
         put_leased(&client, key, 0).await;
     }
@@ -253,7 +267,8 @@ async fn a_revert_reaches_into_kept_history_and_warns_once_that_is_gone() {
     let until = now(&etcd).await;
     put_leased(&client, "b", 0).await;
     delete(&client, "b").await;
-    let (last, rows) = (now(&etcd).await, native.keyspace("etcd").await.unwrap());
+    let last = now(&etcd).await;
+    let rows = native.keyspace("etcd").await.unwrap();
     let collected = async |key: &'static str| {
         let read =
             async || rows.get_at(key, last).await.err().filter(|e| e.reason == Reason::SnapshotTooOld).ok_or("kept");
@@ -276,9 +291,11 @@ async fn a_revert_reaches_into_kept_history_and_warns_once_that_is_gone() {
 #[ignore = "deep tier"]
 async fn thousands_of_keys_return_to_a_lease_in_another_group() {
     let etcd = Etcd::single().await;
-    let (client, cli) = (etcd.client(1), Cli::of(&etcd.cluster));
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
     let route = cli.json("route show k --keyspace etcd").await["route"].take();
-    let (id, target) = (&route["route"], if route["group"] == 2 { 3 } else { 2 });
+    let id = &route["route"];
+    let target = if route["group"] == 2 { 3 } else { 2 };
     expect(&cli, &format!("route move {id} --from k1 --to-key l --to-group {target} --max-pause 10s --wait"), 0, "")
         .await;
     grant(&client, 1, 3_600).await;

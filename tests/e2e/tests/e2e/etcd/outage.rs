@@ -41,7 +41,9 @@ async fn assert_answers_without_a_leader(client: &Client, address: &str) -> i64 
 #[ignore = "deep tier"]
 async fn a_node_without_a_majority_reports_its_status_even_after_a_minute_or_a_restart() {
     let etcd = Etcd::start(Cluster::builder().data_groups(1).with_tls()).await;
-    let (cluster, root, address) = (&etcd.cluster, etcd.client(1), etcd.address(1));
+    let cluster = &etcd.cluster;
+    let root = etcd.client(1);
+    let address = etcd.address(1);
     let [user, stranger] = ["ann", "bob"].map(|name| dial(&cluster.certs().dialer(Some(name)), &address));
     root.call(pb::AuthUserAddRequest { name: "ann".into(), ..Default::default() }).await.unwrap();
     let before = user.call(pb::StatusRequest {}).await.unwrap().header.unwrap().revision;
@@ -65,7 +67,8 @@ async fn a_node_without_a_majority_reports_its_status_even_after_a_minute_or_a_r
 #[ignore = "deep tier"]
 async fn a_lost_data_group_shows_in_the_status_but_fails_no_probe() {
     let etcd = Etcd::start(three_nodes()).await;
-    let (cluster, address) = (&etcd.cluster, etcd.address(1));
+    let cluster = &etcd.cluster;
+    let address = etcd.address(1);
     confine_renewals(&etcd).await;
     cluster.node(NodeId(3)).kill().unwrap();
     let is_reported = async || {

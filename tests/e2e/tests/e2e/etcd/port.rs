@@ -25,7 +25,9 @@ pub async fn wait_health(address: &str, expected: u16) {
 async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_that_require_a_leader() {
     let builder = Cluster::builder().nodes(3).data_groups(1).set("storage.flush_interval_ms", 200);
     let etcd = Etcd::start(builder.etcd_except(NodeId(3))).await;
-    let (cluster, client, address) = (&etcd.cluster, etcd.client(1), etcd.address(1));
+    let cluster = &etcd.cluster;
+    let client = etcd.client(1);
+    let address = etcd.address(1);
     let lists_members = async || {
         let members = client.call(pb::MemberListRequest::default()).await.unwrap().members;
         let urls: Vec<_> = members.into_iter().map(|member| (member.id, member.client_ur_ls.concat())).collect();
@@ -72,7 +74,8 @@ async fn a_node_without_a_quorum_lists_the_members_and_ends_only_the_streams_tha
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_flag_opens_the_port_and_it_needs_tls_beyond_loopback() {
-    let (cluster, port) = (Cluster::builder().start_alone(None).await.unwrap(), Port::take().unwrap());
+    let cluster = Cluster::builder().start_alone(None).await.unwrap();
+    let port = Port::take().unwrap();
     let node = cluster.node(NodeId(1));
     node.kill().unwrap();
     node.set_flags(&["--etcd-listen", &format!("0.0.0.0:{}", port.number())]);

@@ -63,7 +63,8 @@ impl Raw {
     pub async fn json(&mut self, line: &str) -> (u16, Value) {
         let mut parts = line.splitn(3, ' ');
         let response = self.send(parts.next().unwrap(), parts.next().unwrap(), whole(parts.collect::<String>())).await;
-        let (status, body) = (response.status().as_u16(), response.collect().await.unwrap().to_bytes());
+        let status = response.status().as_u16();
+        let body = response.collect().await.unwrap().to_bytes();
         (status, serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into()))
     }
 

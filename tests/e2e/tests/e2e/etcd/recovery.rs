@@ -14,12 +14,14 @@ use crate::recovery::{apply_and_start, layout, plan};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_without_the_catalog_keeps_revisions_and_repairs_leases_that_lost_rows() {
     let etcd = Etcd::start(layout([&[2], &[3], &[1]])).await;
-    let (client, native) = (etcd.client(1), etcd.native().await);
+    let client = etcd.client(1);
+    let native = etcd.native().await;
     for (id, key) in (1..).zip(["no index", "no key", "no lease", "no renewal", "whole"]) {
         grant(&client, id, 3_600).await;
         put_leased(&client, key, id).await;
     }
-    let (mut expected, churn) = (all(&client).await, etcd.churn().await);
+    let mut expected = all(&client).await;
+    let churn = etcd.churn().await;
     expected.retain(|kv| kv.key != "no key" && kv.key != "no lease");
     // One lost range has the index of lease 1. The other rows are deleted, which saves three moves.
     assert_eq!(churn.split(&index_key(1, b"")).await.unwrap(), GroupId(3));
@@ -43,7 +45,8 @@ async fn a_recovery_without_the_catalog_keeps_revisions_and_repairs_leases_that_
     assert!(plan.keyspaces[0].outcome.contains("keys whose lease is lost"), "{plan:#?}");
     apply_and_start(&etcd.cluster, &plan).await;
     etcd.wait_serving().await;
-    let (client, native) = (etcd.client(1), etcd.native().await);
+    let client = etcd.client(1);
+    let native = etcd.native().await;
     assert_lease_is_lost(&client, 3).await;
     eventually("the repair", async || native.get(REPAIR_KEY).await.unwrap().ok_or("not yet")).await;
     assert_eq!(all(&client).await, expected);

@@ -59,7 +59,9 @@ async fn a_restore_keeps_versions_revisions_and_leases_and_repeats_no_revision_u
         Etcd::start(node().set("etcd.timestamp_step", 16)),
         Etcd::start(node().set("etcd.keyspace", "copy"))
     );
-    let (client, cli, repository) = (source.client(1), Cli::of(&source.cluster), source.cluster.dir().join("backups"));
+    let client = source.client(1);
+    let cli = Cli::of(&source.cluster);
+    let repository = source.cluster.dir().join("backups");
     let [backup, restore] =
         ["backup create", "restore"].map(|verb| format!("{verb} {} --timeout 60s", repository.display()));
     grant(&client, 1, 3_600).await;
@@ -71,7 +73,8 @@ async fn a_restore_keeps_versions_revisions_and_leases_and_repeats_no_revision_u
     for key in ["again", "updated"] {
         put_leased(&client, key, 0).await;
     }
-    let (early, at) = (all(&client).await, source.native().await.now().await.unwrap());
+    let early = all(&client).await;
+    let at = source.native().await.now().await.unwrap();
     put_leased(&client, "updated", 0).await;
     cli.text(&format!("{backup} --incremental")).await;
     let late = all(&client).await;

@@ -19,7 +19,9 @@ async fn expect(cli: &Cli, line: &str, code: i32, part: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_keyspace_is_changed_natively_only_while_detached_and_returns_empty_after_a_drop() {
     let etcd = Etcd::single().await;
-    let (client, cli, node) = (etcd.client(1), Cli::of(&etcd.cluster), etcd.cluster.node(NodeId(1)));
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
+    let node = etcd.cluster.node(NodeId(1));
     client.call(put("/gone", "v")).await.unwrap();
     let revision = client.call(put("/kept", "v")).await.unwrap().header.unwrap().revision;
     etcd.churn().await.split(b"/kept").await.unwrap();
@@ -63,7 +65,8 @@ async fn a_keyspace_is_changed_natively_only_while_detached_and_returns_empty_af
 async fn history_outlasts_the_retention_until_a_compaction() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", "10s");
     let etcd = Etcd::start(builder.set("limits.default_deadline_ms", "10s")).await;
-    let (client, native) = (etcd.client(1), etcd.native().await);
+    let client = etcd.client(1);
+    let native = etcd.native().await;
     expect(&Cli::of(&etcd.cluster), "keyspace history etcd 1h", 0, "").await;
     let write = async |value| client.call(put("k", value)).await.unwrap().header.unwrap().revision;
     let read = async |revision| client.call(pb::RangeRequest { revision, ..range("k") }).await.unwrap().kvs.remove(0);

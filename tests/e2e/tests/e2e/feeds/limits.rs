@@ -23,7 +23,8 @@ async fn a_feed_opens_only_in_its_keyspace_and_breaks_with_it() {
     for name in ["acme", "beta"] {
         client.create_keyspace(name, KeyspaceOptions::default(), "test").await.unwrap();
     }
-    let (acme, beta) = (client.keyspace("acme").await.unwrap(), client.keyspace("beta").await.unwrap());
+    let acme = client.keyspace("acme").await.unwrap();
+    let beta = client.keyspace("beta").await.unwrap();
     let mut feed = acme.feed(query("f", "")).await.unwrap();
     acme.put("secret", "1").await.unwrap();
     for other in [&beta, &client] {
@@ -108,7 +109,8 @@ async fn a_quota_refuses_no_acknowledgement_and_a_served_keyspace_has_feeds_too(
     let (cluster, client, cli) = start(one_node().redis()).await;
     crate::port::wait_all_serving(&cluster).await;
     cli.text("keyspace create small").await;
-    let (small, redis) = (client.keyspace("small").await.unwrap(), client.keyspace("redis").await.unwrap());
+    let small = client.keyspace("small").await.unwrap();
+    let redis = client.keyspace("redis").await.unwrap();
     let mut feed = small.feed(query("f", "")).await.unwrap();
     small.put("k", "value").await.unwrap();
     cli.text("keyspace quota small --bytes 1").await;
@@ -144,7 +146,8 @@ async fn a_short_disk_breaks_only_the_feed_that_is_behind() {
     wait_collected(&client, "b", written).await;
     client.get_at("a", written).await.unwrap();
 
-    let (node, status) = (cluster.node(NodeId(1)), cluster.node_status(NodeId(1)).await.unwrap());
+    let node = cluster.node(NodeId(1));
+    let status = cluster.node_status(NodeId(1)).await.unwrap();
     node.set_flags(&["--disk-reserve-bytes", &(status.disk_free_bytes / 4 * 3).to_string()]);
     node.restart().unwrap();
     let mut current = client.feed(query("current", "a")).await.unwrap();
@@ -175,7 +178,8 @@ async fn initial_rows_take_little_memory_however_many_wait_for_the_consumer() {
     client.put("zz", "new").await.unwrap();
     // A node that read ahead of its consumer would do so now.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    let (mut events, mut rows) = (Vec::new(), 0);
+    let mut events = Vec::new();
+    let mut rows = 0;
     while events.is_empty() {
         for event in next_events(&mut feed).await.events {
             if event.kind == EventKind::Initial {

@@ -58,7 +58,8 @@ pub async fn next_events(feed: &mut Feed) -> FeedBatch {
 
 /// Every event up to the present.
 pub async fn drain(client: &Client, feed: &mut Feed) -> Vec<WatchEvent> {
-    let (until, mut events) = (client.now().await.unwrap(), Vec::new());
+    let until = client.now().await.unwrap();
+    let mut events = Vec::new();
     let read = async {
         loop {
             let batch = feed.next().await.unwrap();
@@ -197,7 +198,8 @@ async fn a_transaction_applies_a_batch_once_whoever_takes_over() {
         txns.begin(v1::TxnBeginRequest::default()).await.unwrap().into_inner();
     let keyspace_id = index.keyspace_status("index", false).await.unwrap().id;
     let update = Some(v1::mutation::Update::Delete(v1::DeleteUpdate {}));
-    let (mutations, feed_acks) = (vec![v1::Mutation { key: "k".into(), update }], vec![batch.token.clone().into()]);
+    let mutations = vec![v1::Mutation { key: "k".into(), update }];
+    let feed_acks = vec![batch.token.clone().into()];
     let commit = v1::TxnCommitRequest {
         txn_id: txn_id.clone(),
         start_ts,
@@ -319,7 +321,8 @@ async fn a_backlog_comes_in_large_batches() {
     }
     let mut feeds = FeedsClient::connect(format!("http://{}", cluster.node(NodeId(1)).grpc_address())).await.unwrap();
     let request = v1::ReadFeedRequest { name: "f".to_owned(), ..Default::default() };
-    let (mut stream, mut sizes) = (feeds.read(request).await.unwrap().into_inner(), Vec::new());
+    let mut stream = feeds.read(request).await.unwrap().into_inner();
+    let mut sizes = Vec::new();
     while sizes.iter().sum::<usize>() < 60 {
         sizes.push(timeout(TIMEOUT, stream.message()).await.unwrap().unwrap().unwrap().events.len());
     }
@@ -366,8 +369,10 @@ async fn a_stock_client_gets_whole_transactions_up_to_3_mib_and_fragments_above(
     }
 
     let resumed = v1::ReadFeedRequest { resume: first.token.clone(), ..request.clone() };
-    let (mut stream, mut batches) = (feeds.read(resumed.clone()).await.unwrap().into_inner(), Vec::new());
-    let (mut events, mut fragments) = (Vec::new(), 0);
+    let mut stream = feeds.read(resumed.clone()).await.unwrap().into_inner();
+    let mut batches = Vec::new();
+    let mut events = Vec::new();
+    let mut fragments = 0;
     while batches.len() < 3 {
         let response = timeout(TIMEOUT, stream.message()).await.unwrap().unwrap().unwrap();
         assert_eq!(response.fragment, response.token.is_empty());

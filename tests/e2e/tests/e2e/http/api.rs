@@ -79,7 +79,8 @@ async fn refuses_bad_input(http: &Http, start: &str) {
 #[ignore = "deep tier"]
 async fn one_node_shows_the_load_of_another_and_controls_a_job() {
     let cluster = Cluster::builder().data_groups(2).start().await.unwrap();
-    let (http, client) = (Http::plain(&cluster, 1), cluster.client_of(NodeId(2)).await.unwrap().with_deadline(TIMEOUT));
+    let http = Http::plain(&cluster, 1);
+    let client = cluster.client_of(NodeId(2)).await.unwrap().with_deadline(TIMEOUT);
     all_can_move(&client).await;
     for key in 0..32 {
         client.put(format!("a{key}"), drover_testkit::load::random_value(512 << 10)).await.unwrap();

@@ -20,7 +20,8 @@ const KEY: &str = "d<script>alert(1)</script>";
 
 /// Runs a script against the console of `node`. The script can also run `drover` as `root`.
 pub(super) fn browser(cluster: &Cluster, node: NodeId, script: &str) -> Command {
-    let (mut browser, scheme) = (Command::new("node"), if cluster.certs_dir().is_some() { "https" } else { "http" });
+    let mut browser = Command::new("node");
+    let scheme = if cluster.certs_dir().is_some() { "https" } else { "http" };
     browser
         .arg(format!("../console/{script}"))
         .env("URL", format!("{scheme}://{}/", cluster.node(node).admin_address()))
@@ -64,7 +65,8 @@ async fn the_past_gets_only_commands_that_work() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", "1m");
     let cluster = with_all_ports(builder).start().await.unwrap();
     wait_all_serving(&cluster).await;
-    let (mut browser, node) = (browser(&cluster, NodeId(1), "past.cjs"), &cluster.nodes()[0]);
+    let mut browser = browser(&cluster, NodeId(1), "past.cjs");
+    let node = &cluster.nodes()[0];
     browser.env("REDIS", node.redis_address()).env("AWS", node.aws_address()).env("S3", node.s3_address());
     assert_passes(&mut browser).await;
 }
@@ -89,8 +91,8 @@ async fn a_save_survives_a_failover_and_an_outage_keeps_the_last_known_facts() {
     let mut browser = browser(&cluster, followers[0], "outage.cjs");
     browser.env("TOKEN", token(&root, "ada", "admin").await).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut script = browser.kill_on_drop(true).spawn().unwrap();
-    let (mut requests, mut replies) =
-        (BufReader::new(script.stdout.take().unwrap()).lines(), script.stdin.take().unwrap());
+    let mut requests = BufReader::new(script.stdout.take().unwrap()).lines();
+    let mut replies = script.stdin.take().unwrap();
     // The script asks for each kill with a line, and waits for the node's id.
     for node in [leader, followers[1]] {
         assert_eq!(requests.next_line().await.unwrap().as_deref(), Some("kill"), "the script's output is above");
@@ -123,7 +125,8 @@ async fn a_browser_logs_in_runs_a_move_and_shows_markup_as_text() {
 #[ignore = "deep tier"]
 async fn every_page_shows_the_data_of_a_cluster_that_the_planner_has_grown() {
     let mut cluster = Cluster::builder().start_alone(Some("east")).await.unwrap();
-    let (cli, client) = (Cli::of(&cluster), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     let run = async |line: &str| {
         // A command that has to wait says so on standard error.
         let result = cli.run(&format!("{line} --actor olga --timeout 1m")).await;

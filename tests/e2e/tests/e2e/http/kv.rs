@@ -20,7 +20,8 @@ fn encoded(text: &Value) -> String {
 
 /// The items in `fields` of all pages. The field `next` of each becomes the `parameter` of the following request.
 async fn pages(http: &Http, line: &str, (next, parameter): (&str, &str), fields: &[&str]) -> Vec<Value> {
-    let (mut items, mut page) = (Vec::new(), http.ok(line).await);
+    let mut items = Vec::new();
+    let mut page = http.ok(line).await;
     loop {
         items.extend(fields.iter().flat_map(|field| page[field].as_array().unwrap().clone()));
         if page[next].is_null() {
@@ -46,11 +47,13 @@ async fn history(http: &Http, query: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_binary_safe_conditional_and_within_the_memory_budget() {
     let cluster = Cluster::builder().nodes(1).set("admin.allow_remote", true).start().await.unwrap();
-    let (http, client) = (Http::plain(&cluster, 1), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let http = Http::plain(&cluster, 1);
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     all_can_move(&client).await;
     http.ok("PUT /v1/kv?key=../%5Cxff%00%2B&ttl_ms=600000 \0é").await;
     let stored = client.get(&b"../\xff\0+"[..]).await.unwrap().unwrap();
-    let (commit_ts, expire_at) = (stored.commit_ts.to_string(), stored.expire_at.unwrap().to_string());
+    let commit_ts = stored.commit_ts.to_string();
+    let expire_at = stored.expire_at.unwrap().to_string();
     let entry =
         json!({ "key": r"../\xff\x00+", "value_hex": "00c3a9", "commit_ts": commit_ts, "expire_at": expire_at });
     assert_eq!(http.ok(&format!("GET /v1/kv?key={}", encoded(&entry["key"]))).await, entry);
@@ -98,9 +101,11 @@ async fn keys_are_binary_safe_conditional_and_within_the_memory_budget() {
 #[tokio::test(flavor = "multi_thread")]
 async fn folders_and_history_follow_their_keys_through_an_adoption_and_a_drop() {
     let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
-    let (http, client) = (Http::plain(&cluster, 1), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let http = Http::plain(&cluster, 1);
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     all_can_move(&client).await;
-    let (txn, mut names) = (client.begin(), BTreeSet::new());
+    let txn = client.begin();
+    let mut names = BTreeSet::new();
     for key in (0..70).flat_map(|n| [format!("deep/{n}/x"), format!("k{n}"), format!("k{}/", n % 3)]) {
         names.insert(key.split_inclusive('/').next().unwrap().to_owned());
         txn.put(format!("app/{key}"), "old");
@@ -108,7 +113,8 @@ async fn folders_and_history_follow_their_keys_through_an_adoption_and_a_drop() 
     txn.put("zoo/a", "v");
     txn.commit().await.unwrap();
     client.put("app/k0", "new").await.unwrap();
-    let (cli, names) = (Cli::of(&cluster), Vec::from_iter(names));
+    let cli = Cli::of(&cluster);
+    let names = Vec::from_iter(names);
     for line in ["keyspace create app --from-prefix app/", "keyspace adopt app --max-pause 10s --wait"] {
         cli.text(line).await;
         assert_eq!(list(&http, "limit=1").await, ["app/", "zoo/"]);

@@ -29,7 +29,8 @@ impl Shop {
     async fn start(builder: ClusterBuilder) -> Self {
         let cluster = with_all_ports(builder.nodes(1).data_groups(1).with_tls()).start().await.unwrap();
         wait_all_serving(&cluster).await;
-        let (root, node) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), &cluster.nodes()[0]);
+        let root = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+        let node = &cluster.nodes()[0];
         let grants = ["redis", "etcd", "dynamodb", "sqs", "s3"]
             .map(|name| [Grant::ReadIn(name.into(), "shop".into()), Grant::WriteIn(name.into(), "secret".into())]);
         root.create_role("shop", grants.as_flattened()).await.unwrap();

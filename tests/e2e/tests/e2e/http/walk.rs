@@ -111,7 +111,8 @@ async fn walk(name: &str, caller: Http, refusal: impl Fn(&str, Level) -> Option<
 async fn every_route_admits_exactly_the_callers_of_its_rule() {
     let (cluster, client) = secure_node().await;
     let certified = |user| Http::tls(&cluster, Some(user));
-    let (nobody, root) = (Http::tls(&cluster, None), certified("root"));
+    let nobody = Http::tls(&cluster, None);
+    let root = certified("root");
     let mut documented = BTreeSet::new();
     for (path, methods) in root.ok("GET /openapi.json").await["paths"].as_object().unwrap() {
         documented.extend(methods.as_object().unwrap().keys().map(|name| format!("{} {path}", name.to_uppercase())));

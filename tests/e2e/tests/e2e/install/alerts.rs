@@ -28,7 +28,10 @@ pub struct Prometheus {
 impl Prometheus {
     /// Scrapes the clusters as the jobs `drover-0` and up, and waits until no critical alert is even pending.
     pub async fn start(clusters: &[&Cluster]) -> Self {
-        let (dir, port, mut rules, mut jobs) = (clusters[0].dir(), Port::take().unwrap(), alerts(), Vec::new());
+        let dir = clusters[0].dir();
+        let port = Port::take().unwrap();
+        let mut rules = alerts();
+        let mut jobs = Vec::new();
         for rule in &mut rules {
             rule["for"] = "10s".into();
             // A limit in minutes becomes one in seconds.

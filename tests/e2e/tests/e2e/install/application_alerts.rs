@@ -37,7 +37,9 @@ async fn backlogs_a_quota_a_stopped_backup_an_expired_token_and_a_detached_keysp
     let builder = Cluster::builder().nodes(1).data_groups(1).with_tls().set("redis.queues", "jobs");
     let cluster = with_all_ports(builder).start().await.unwrap();
     wait_all_serving(&cluster).await;
-    let (prometheus, cli, node) = (Prometheus::start(&[&cluster]).await, Cli::of(&cluster), &cluster.nodes()[0]);
+    let prometheus = Prometheus::start(&[&cluster]).await;
+    let cli = Cli::of(&cluster);
+    let node = &cluster.nodes()[0];
 
     let repository = cluster.dir().join("backups");
     let schedule = format!("backup schedule {} --every 5s --full-every 1d --label prod", repository.display());
@@ -97,10 +99,12 @@ async fn a_lease_whose_keys_are_unavailable_a_slow_disk_and_a_forgotten_port_ale
     let mut cluster = with_all_ports(Cluster::builder().nodes(1).data_groups(1).with_preload()).start().await.unwrap();
     cluster.add_node(None).await.unwrap();
     wait_all_serving(&cluster).await;
-    let (prometheus, cli) = (Prometheus::start(&[&cluster]).await, Cli::of(&cluster));
+    let prometheus = Prometheus::start(&[&cluster]).await;
+    let cli = Cli::of(&cluster);
     cli.text("group create --nodes 2 --timeout 1m").await;
     let etcd = Etcd::of(cluster);
-    let ([first, second], client) = ([1, 2].map(|id| etcd.cluster.node(NodeId(id))), etcd.client(1));
+    let [first, second] = [1, 2].map(|id| etcd.cluster.node(NodeId(id)));
+    let client = etcd.client(1);
     etcd.churn().await.place(b"lock", GroupId(3)).await.unwrap();
 
     let lease = client.call(pb::LeaseGrantRequest { ttl: 15, id: 0 }).await.unwrap().id;

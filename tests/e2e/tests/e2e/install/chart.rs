@@ -92,7 +92,8 @@ fn a_platforms_values_reach_every_object_and_pod() {
     ] {
         let pod = &spec(&objects, kind, name)["template"];
         assert_eq!(pod["metadata"]["labels"], json!({"app.kubernetes.io/name": name, "team": "data", "tier": "1"}));
-        let (pod, container) = (&pod["spec"], &pod["spec"]["containers"][0]);
+        let pod = &pod["spec"];
+        let container = &pod["containers"][0];
         assert_eq!([text(&pod["serviceAccountName"]), text(&pod["priorityClassName"])], [account, "databases"]);
         assert_eq!(pod["securityContext"]["fsGroup"], 1_000_680_000);
         assert_eq!(container["securityContext"]["runAsNonRoot"], true);
@@ -182,8 +183,8 @@ fn recovery_pods_are_placed_as_the_nodes_are() {
     let own = "replicas=3,zones.spread=true,affinity.nodeAffinity.pool=drover,topologySpreadConstraints[0].topologyKey=rack,\
         topologySpreadConstraints[0].labelSelector.matchLabels.app\\.kubernetes\\.io/name=drover,recovery.enabled=true";
     let objects = with_everything(&format!("{own},recovery.survivors={{0,1,2}}"));
-    let (node, pod) =
-        (&spec(&objects, "StatefulSet", "drover")["template"]["spec"], spec(&objects, "Pod", "drover-recovery-0"));
+    let node = &spec(&objects, "StatefulSet", "drover")["template"]["spec"];
+    let pod = spec(&objects, "Pod", "drover-recovery-0");
     for field in ["affinity", "topologySpreadConstraints"] {
         let expected = node[field].to_string().replace(r#"name":"drover""#, r#"name":"drover-recovery""#);
         assert!(expected.contains("drover-recovery"));
@@ -206,7 +207,9 @@ fn new_nodes_can_join_a_survivor_that_is_not_among_the_first_three() {
 #[test]
 fn every_way_to_deploy_offers_every_port() {
     for port in PORTS {
-        let (name, number, variable) = (port.name, port.usual_port, port.name.to_uppercase());
+        let name = port.name;
+        let number = port.usual_port;
+        let variable = port.name.to_uppercase();
         for (file, line) in [
             ("deploy/helm/values.yaml", format!("{name}: {{enabled: false, port: {number}}}")),
             ("deploy/compose.yaml", format!("DROVER_{variable}_LISTEN: 0.0.0.0:{number}")),

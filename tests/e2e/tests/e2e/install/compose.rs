@@ -56,10 +56,12 @@ async fn the_image_serves_alone_and_in_the_compose_cluster_as_root() {
 /// A published port changes both addresses of a connection, but not the browser's `Host` and `Origin`.
 async fn use_published_ports(browser: &Host<'_>, node: &Host<'_>, ports: &[String]) {
     let published = |inner: &str| ports.iter().find_map(|port| port.strip_suffix(&format!(":{inner}"))).unwrap();
-    let (origin, route) = (format!("http://{}", published("7401")), format!("::{}:7401", node.address));
+    let origin = format!("http://{}", published("7401"));
+    let route = format!("::{}:7401", node.address);
     let get =
         |path: &str, header: &str| browser.curl(&["--connect-to", &route, "-H", header, &format!("{origin}{path}")]);
-    let (own, key) = (format!("Origin: {origin}"), "/v1/kv?key=greeting");
+    let own = format!("Origin: {origin}");
+    let key = "/v1/kv?key=greeting";
     assert!(run(&mut get("/", "Sec-Fetch-Site: none")).contains("<html"));
     run(&mut get("/v1/status", &own));
     run(get(key, &own).args(["-X", "PUT", "--data-binary", "edited"]));

@@ -103,8 +103,10 @@ fn is_replicated(list: &str) -> bool {
 
 #[test]
 fn the_objects_select_the_nodes_and_let_them_meet_before_they_are_ready() {
-    let (set, job) = (spec("StatefulSet", "drover"), init_job());
-    let (peers, clients) = (spec("Service", text(&set["serviceName"])), spec("Service", "drover-client"));
+    let set = spec("StatefulSet", "drover");
+    let job = init_job();
+    let peers = spec("Service", text(&set["serviceName"]));
+    let clients = spec("Service", "drover-client");
     let budget = spec("PodDisruptionBudget", "drover");
     let labels = [&set["selector"]["matchLabels"], &budget["selector"]["matchLabels"]];
     for selector in labels.into_iter().chain([&peers["selector"], &clients["selector"]]) {
@@ -206,8 +208,8 @@ async fn the_pods_run_as_any_user_without_roots_key_and_with_a_revocation_list_a
 async fn use_services(sandbox: &Sandbox, objects: &[Value], client: &Host<'_>, node: &Host<'_>) {
     let secret = |at: &Value| sandbox.dir().join(text(&at["name"])).join(text(&at["key"]));
     let scrape = &chart::spec(objects, "PodMonitor", "drover")["podMetricsEndpoints"][0];
-    let (ca, token) =
-        (secret(&scrape["tlsConfig"]["ca"]["secret"]), read(secret(&scrape["authorization"]["credentials"])));
+    let ca = secret(&scrape["tlsConfig"]["ca"]["secret"]);
+    let token = read(secret(&scrape["authorization"]["credentials"]));
     let route = format!("::{}:", node.address);
     let curl = |url: String| client.curl(&["--cacert", ca.to_str().unwrap(), "--connect-to", &route, &url]);
     let mut metrics = curl(format!("https://{}:7401/metrics", text(&scrape["tlsConfig"]["serverName"])));

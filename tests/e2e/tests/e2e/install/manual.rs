@@ -9,7 +9,8 @@ use crate::programs::{Process, program, script, wrapper};
 
 /// Runs a script that finds `on_path` by its name, and gets the paths of the `others`.
 async fn follow(name: &str, on_path: &str, others: &[OsString]) {
-    let (dir, mut confine) = (tempfile::tempdir().unwrap(), wrapper(script("confine.sh"), on_path));
+    let dir = tempfile::tempdir().unwrap();
+    let mut confine = wrapper(script("confine.sh"), on_path);
     confine.arg(script(name)).arg(drover_binary().unwrap());
     confine.args(others);
     Process::start(confine, dir.path().join("output")).succeeds(Duration::from_mins(18)).await;

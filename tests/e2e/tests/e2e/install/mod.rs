@@ -35,7 +35,8 @@ fn output(command: &mut Command) -> Output {
 /// Returns the standard output, or a description of the failure.
 fn try_run(command: &mut Command) -> Result<String, String> {
     let Output { status, stdout, stderr } = output(command);
-    let (out, err) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    let out = String::from_utf8_lossy(&stdout);
+    let err = String::from_utf8_lossy(&stderr);
     if status.success() { Ok(out.into_owned()) } else { Err(format!("{command:?}: {status}\n{out}{err}")) }
 }
 

@@ -90,7 +90,8 @@ fn verify_unit(root: &Path) {
 #[ignore = "deep tier"]
 async fn the_tarball_runs_the_first_session_with_only_glibc_as_root() {
     let sandbox = Sandbox::new();
-    let (tarball, prefix) = (package("tar", sandbox.dir()), sandbox.root().join("usr/local"));
+    let tarball = package("tar", sandbox.dir());
+    let prefix = sandbox.root().join("usr/local");
     run(Command::new("tar").args(["--strip-components=1", "-xf"]).arg(tarball).arg("-C").arg(&prefix));
     assert_complete(&prefix, "site-functions");
     verify_unit(&sandbox.root());
@@ -101,7 +102,8 @@ async fn the_tarball_runs_the_first_session_with_only_glibc_as_root() {
 #[cfg_attr(not(feature = "root-tests"), ignore = "needs root")]
 async fn the_debian_package_runs_the_first_session_and_its_units_and_a_purge_keeps_the_data_as_root() {
     let sandbox = Sandbox::new();
-    let (deb, root) = (package("deb", sandbox.dir()), sandbox.root());
+    let deb = package("deb", sandbox.dir());
+    let root = sandbox.root();
     let prefix = root.join("usr");
     sandbox.add_tools(&["sh", "rm", "systemd-sysusers"]);
     fs::create_dir_all(root.join("var/lib/dpkg")).unwrap();

@@ -75,7 +75,8 @@ impl Sandbox {
     pub fn host(&self, name: &str, user: u32, volume: Option<&str>) -> Host<'_> {
         let number = self.hosts_created.get() + 1;
         self.hosts_created.set(number);
-        let (id, address) = (format!("host{number}"), format!("192.0.2.{number}"));
+        let id = format!("host{number}");
+        let address = format!("192.0.2.{number}");
         self.script(
             r#"id=$1 address=$2 name=$3 user=$4 volume=$5
                ip netns add $id; ip link add $id up master switch type veth peer name eth0 netns $id

@@ -45,8 +45,11 @@ async fn check(
     read_all: impl AsyncFn() -> Option<Numbers>,
     index: Option<&RefCell<Numbers>>,
 ) {
-    let (mut present, mut absent) = (Numbers::new(), Numbers::new());
-    let (mut passed, mut backed_up, mut has_lost) = (String::new(), u64::MAX, false);
+    let mut present = Numbers::new();
+    let mut absent = Numbers::new();
+    let mut passed = String::new();
+    let mut backed_up = u64::MAX;
+    let mut has_lost = false;
     for next in 1..u64::MAX {
         let phase = read("phase");
         let written = timeout(2 * DEADLINE, write(next)).await.unwrap_or(Write::Unknown);
@@ -150,7 +153,9 @@ async fn index_etcd(
         index.replace(found.kvs.iter().map(|row| number(&row.value)).collect());
         *saved = Some(found.header.unwrap().revision);
     }
-    let (key, range_end, start_revision) = ("\0".into(), "\0".into(), (*saved)? + 1);
+    let key = "\0".into();
+    let range_end = "\0".into();
+    let start_revision = (*saved)? + 1;
     let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
     let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let mut responses = client.stream(stream::iter([request]).chain(stream::pending())).await.ok()?;
@@ -168,7 +173,9 @@ async fn index_etcd(
 }
 
 async fn use_redis() {
-    let (dialer, token, idle) = (dialer(None), read("worker.token"), RefCell::new(None));
+    let dialer = dialer(None);
+    let token = read("worker.token");
+    let idle = RefCell::new(None);
     // A call that fails or is cancelled drops the connection.
     let call = async |words: &[&str]| {
         let mut client = match idle.take() {

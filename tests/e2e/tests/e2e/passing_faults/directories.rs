@@ -17,7 +17,8 @@ use crate::health::shows;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sole_node_goes_on_with_its_directory_while_another_has_the_path() {
     let cluster = Cluster::builder().set("storage.flush_interval_ms", 100).start_alone(None).await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(1));
     let before = client.groups().await.unwrap();
     let away = Away::unmounted(&cluster, node.data_dir());
     shows(&Cli::of(&cluster), "health", 0, "healthy\n", "no longer leads to its data directory").await;
@@ -35,8 +36,10 @@ async fn a_sole_node_goes_on_with_its_directory_while_another_has_the_path() {
 #[ignore = "deep tier"]
 async fn a_sole_node_whose_directory_is_deleted_waits_for_it() {
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
-    let (before, copy) = (client.groups().await.unwrap(), cluster.dir().join("copy"));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(1));
+    let before = client.groups().await.unwrap();
+    let copy = cluster.dir().join("copy");
     node.stop().unwrap();
     assert!(std::process::Command::new("cp").arg("-a").args([node.data_dir(), &copy]).status().unwrap().success());
     std::fs::remove_dir_all(node.data_dir()).unwrap();
@@ -52,7 +55,8 @@ async fn a_sole_node_whose_directory_is_deleted_waits_for_it() {
 #[ignore = "deep tier"]
 async fn a_node_that_founded_a_cluster_on_its_mount_point_gives_way_to_its_volume() {
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(1));
     let before = client.groups().await.unwrap();
     node.kill().unwrap();
     let volume = Away::unmounted(&cluster, node.data_dir());
@@ -67,7 +71,8 @@ async fn a_node_that_founded_a_cluster_on_its_mount_point_gives_way_to_its_volum
 #[ignore = "deep tier"]
 async fn a_node_that_starts_on_its_mount_point_resumes_when_the_volume_arrives() {
     let (cluster, client) = grown(Cluster::builder()).await;
-    let (before, node) = (client.groups().await.unwrap(), cluster.node(NodeId(3)));
+    let before = client.groups().await.unwrap();
+    let node = cluster.node(NodeId(3));
     node.kill().unwrap();
     let volume = Away::unmounted(&cluster, node.data_dir());
     node.start().unwrap();
@@ -113,7 +118,8 @@ async fn a_new_node_is_not_ready_until_it_has_replaced_its_predecessor_and_leave
 #[ignore = "deep tier"]
 async fn a_new_node_is_ready_if_the_planner_cannot_replace_its_predecessor() {
     let (cluster, client) = grown(Cluster::builder()).await;
-    let (cli, node) = (Cli::of(&cluster), cluster.node(NodeId(3)));
+    let cli = Cli::of(&cluster);
+    let node = cluster.node(NodeId(3));
     cli.text("balance set mode off").await;
     node.kill().unwrap();
     std::fs::remove_dir_all(node.data_dir()).unwrap();
@@ -128,7 +134,8 @@ async fn a_new_node_is_ready_if_the_planner_cannot_replace_its_predecessor() {
 #[ignore = "deep tier"]
 async fn a_node_refuses_the_log_and_the_stores_of_another() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, [node, other]) = (repairing(&cluster).await, [2, 3].map(|id| cluster.node(NodeId(id))));
+    let client = repairing(&cluster).await;
+    let [node, other] = [2, 3].map(|id| cluster.node(NodeId(id)));
     let before = client.groups().await.unwrap();
     eventually("the owner", async || other.data_dir().join("groups/OWNER").metadata()).await;
     for one in [node, other] {
@@ -152,7 +159,8 @@ async fn a_node_refuses_the_log_and_the_stores_of_another() {
 #[ignore = "deep tier"]
 async fn a_copy_that_takes_the_place_of_an_open_log_is_never_used() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(3)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(3));
     let _original = Away::copied(&cluster, &node.data_dir().join("raftlog"));
     client.put("only in the original", "v").await.unwrap();
     eventually("the new id", async || node.data_dir().join("log-id").metadata()).await;

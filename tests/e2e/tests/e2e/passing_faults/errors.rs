@@ -37,7 +37,8 @@ async fn read_errors_on_all_nodes_during_verification_cost_nothing() {
 #[ignore = "deep tier"]
 async fn a_lack_of_descriptors_is_blamed_on_nothing() {
     let cluster = builder().set("storage.raftlog_file_bytes", 1 << 20).start().await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(3)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(3));
     let before = client.groups().await.unwrap();
     for _ in 0..4 {
         node.faults().begin_outage(&[Operation::Open], Errno::MFILE).unwrap();
@@ -59,8 +60,10 @@ async fn a_lack_of_descriptors_is_blamed_on_nothing() {
 async fn errors_that_last_end_in_a_replacement_only_on_a_minority() {
     let mut cluster = builder().set("disk.max_rebuilds", 3).start().await.unwrap();
     let spare = cluster.join().await.unwrap();
-    let (client, cli) = (repairing(&cluster).await, Cli::of(&cluster));
-    let (before, [second, third]) = (client.groups().await.unwrap(), [2, 3].map(|id| cluster.node(NodeId(id))));
+    let client = repairing(&cluster).await;
+    let cli = Cli::of(&cluster);
+    let before = client.groups().await.unwrap();
+    let [second, third] = [2, 3].map(|id| cluster.node(NodeId(id)));
     for group in [1, 2] {
         cluster.lead(GroupId(group), NodeId(1), TIMEOUT).await.unwrap();
     }

@@ -60,7 +60,8 @@ async fn a_sole_node_rewrites_its_log() {
 #[ignore = "deep tier"]
 async fn a_committed_rewrite_is_finished_after_a_crash() {
     let cluster = builder().nodes(1).start().await.unwrap();
-    let (client, node) = (repairing(&cluster).await, cluster.node(NodeId(1)));
+    let client = repairing(&cluster).await;
+    let node = cluster.node(NodeId(1));
     let before = client.groups().await.unwrap();
     for point in ["log.rewrite.cleared", "log.rewrite.moved"].map(|name| name.parse().unwrap()) {
         node.arm(Some(point), None).unwrap();
@@ -77,7 +78,8 @@ async fn a_committed_rewrite_is_finished_after_a_crash() {
 #[ignore = "deep tier"]
 async fn a_leader_that_meets_a_damaged_entry_keeps_its_log() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (client, [leader, other, lagging]) = (repairing(&cluster).await, [1, 2, 3].map(|id| cluster.node(NodeId(id))));
+    let client = repairing(&cluster).await;
+    let [leader, other, lagging] = [1, 2, 3].map(|id| cluster.node(NodeId(id)));
     let before = client.groups().await.unwrap();
     lagging.kill().unwrap();
     for _ in 0..20 {
@@ -123,8 +125,10 @@ impl Drop for ThinVolume<'_> {
 #[ignore = "deep tier"]
 async fn a_batch_whose_sync_failed_is_not_recovered_from_the_page_cache_as_root() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).set("disk.reserve_bytes", 1 << 20).prepare().unwrap();
-    let (node, pool_path) = (cluster.node(NodeId(1)), cluster.dir().join("pool"));
-    let (pool, image) = (SmallDisk::mount(&pool_path, 96), pool_path.join("image"));
+    let node = cluster.node(NodeId(1));
+    let pool_path = cluster.dir().join("pool");
+    let pool = SmallDisk::mount(&pool_path, 96);
+    let image = pool_path.join("image");
     File::create(&image).unwrap().set_len(512 << 20).unwrap();
     // Without a journal, a failed write does not abort the file system.
     run("mkfs.ext4", &["-q", "-b", "4096", "-O", "^has_journal", "-E", "lazy_itable_init=0", "-N", "2000"], &[&image]);

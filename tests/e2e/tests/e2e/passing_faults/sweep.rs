@@ -134,13 +134,16 @@ async fn the_cluster_recovers_from_every_short_fault_by_itself() {
 
 /// Returns the names of the cases that failed. The next case after a failure gets a new cluster.
 async fn run_all(cases: Vec<Case>, seed: u64) -> Vec<String> {
-    let (mut rng, mut failed, mut cases) = (StdRng::seed_from_u64(seed), Vec::new(), cases.into_iter().peekable());
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut failed = Vec::new();
+    let mut cases = cases.into_iter().peekable();
     while cases.peek().is_some() {
         let world = World::start().await;
         let run = async {
             for case in cases.by_ref() {
-                let (began, victim, variant) =
-                    (Instant::now(), NodeId(rng.random_range(1..=3)), rng.random_range(0..3));
+                let began = Instant::now();
+                let victim = NodeId(rng.random_range(1..=3));
+                let variant = rng.random_range(0..3);
                 match AssertUnwindSafe(world.run(case, victim, variant)).catch_unwind().await {
                     Ok(calls) => eprintln!("passed {}: {calls} calls failed, {:.0?}", case.name(), began.elapsed()),
                     Err(_) => {
@@ -208,10 +211,13 @@ impl World {
 
     /// Returns how many calls the fault made fail.
     async fn run(&self, Case(fault, phase, scope): Case, victim: NodeId, variant: u8) -> u64 {
-        let (cluster, node) = (&self.cluster, self.cluster.node(victim));
+        let cluster = &self.cluster;
+        let node = self.cluster.node(victim);
         let targets = if scope == Scope::All { cluster.nodes() } else { std::slice::from_ref(node) };
         let before = self.client.groups().await.unwrap();
-        let (held, mut job, mut damaged) = (self.supervisor.lock().await, None, None);
+        let held = self.supervisor.lock().await;
+        let mut job = None;
+        let mut damaged = None;
         match phase {
             Phase::Start => targets.iter().for_each(|node| node.kill().unwrap()),
             Phase::Load | Phase::Verification => {}
@@ -326,7 +332,8 @@ impl World {
     }
 
     async fn check(&self, job: Option<JobId>) {
-        let (cluster, client) = (&self.cluster, &self.client);
+        let cluster = &self.cluster;
+        let client = &self.client;
         loop {
             sound(cluster).await.unwrap();
             let groups =
@@ -344,7 +351,8 @@ impl World {
             });
             ended.await.unwrap();
         }
-        let (mut scan, mut rows) = (client.scan(ScanQuery::new(Interval::prefix("ledger/"))), Default::default());
+        let mut scan = client.scan(ScanQuery::new(Interval::prefix("ledger/")));
+        let mut rows = Default::default();
         while let Some(page) = scan.next_page().await.unwrap() {
             Extend::extend(&mut rows, page.entries.into_iter().map(|entry| (entry.key, entry.version.value)));
         }

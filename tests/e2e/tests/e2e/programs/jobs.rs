@@ -27,7 +27,8 @@ pub async fn run(
     worker: impl Fn(u16) -> Command,
     nodes: &[u64],
 ) -> Vec<usize> {
-    let (cluster, dir) = (&serving.cluster, serving.cluster.dir());
+    let cluster = &serving.cluster;
+    let dir = serving.cluster.dir();
     let ports = [balancer::start(serving, 0, nodes).await, balancer::start(serving, 0, &[2]).await];
     let start = |mut program: Command, port: u16, log: &str| {
         program.env("JOBS", JOBS.to_string()).env("STAGE_JOBS", STAGE_JOBS.to_string()).env("PORT", port.to_string());

@@ -32,7 +32,8 @@ pub fn confined(test: impl Future<Output = ()>) {
     if std::env::var_os(CONFINED).is_some() {
         return tokio::runtime::Runtime::new().unwrap().block_on(test);
     }
-    let (again, mut unshare) = (this_test(), Command::new("unshare"));
+    let again = this_test();
+    let mut unshare = Command::new("unshare");
     // The shell stays as process 1, to reap orphans.
     unshare.args([
         "--net",

@@ -188,10 +188,12 @@ fn no_program_exits_stalls_or_loses_a_job_as_root() {
     confined(async {
         let (cluster, preferred, addresses) = start_cluster().await;
         let etcd = Etcd::of(cluster);
-        let (mut patroni, kubernetes) = (Member::start(&etcd, "patroni"), ApiServer::on_drover(&etcd, &[]).await);
+        let mut patroni = Member::start(&etcd, "patroni");
+        let kubernetes = ApiServer::on_drover(&etcd, &[]).await;
         let etcd_nodes = BTreeMap::from([1, 2, 3].map(|node| (etcd.address(node), NodeId(node))));
         let redis = Redis::of(etcd.cluster);
-        let (cluster, dir) = (&redis.cluster, redis.cluster.dir());
+        let cluster = &redis.cluster;
+        let dir = redis.cluster.dir();
         let rounds = std::fs::File::create(dir.join("round")).unwrap();
         let mut queues = QUEUES.map(|row| Queue::start(dir, row, &addresses, Duration::from_secs(2)));
         let mut wait_all_working = async |patroni: &mut Member, round: u64, timeout: Duration| {
@@ -226,7 +228,8 @@ fn celery_and_sidekiq_lose_no_job_when_their_node_is_killed_three_times_as_root(
     confined(async {
         let (cluster, _, addresses) = start_cluster().await;
         let redis = Redis::of(cluster);
-        let (cluster, dir) = (&redis.cluster, redis.cluster.dir());
+        let cluster = &redis.cluster;
+        let dir = redis.cluster.dir();
         let rounds = std::fs::File::create(dir.join("round")).unwrap();
         // These follow Sentinel mode's master.
         let rows = QUEUES.into_iter().filter(|(name, ..)| ["celery-sentinel", "sidekiq"].contains(name));

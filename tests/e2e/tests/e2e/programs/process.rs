@@ -18,7 +18,8 @@ pub struct Process {
 impl Process {
     /// Starts the program in the directory of `log`, which receives all its output.
     pub fn start(mut command: Command, log: PathBuf) -> Self {
-        let (file, program) = (File::create(&log).unwrap(), command.get_program().to_owned());
+        let file = File::create(&log).unwrap();
+        let program = command.get_program().to_owned();
         command.current_dir(log.parent().unwrap()).stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
         let child =
             spawn(command).unwrap_or_else(|error| panic!("cannot start {program:?}: {error}; use scripts/test"));

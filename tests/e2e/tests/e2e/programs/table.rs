@@ -55,7 +55,8 @@ impl Program {
 pub fn program(id: &str) -> Command {
     let row = |id: &str| TABLE.get(id).unwrap_or_else(|| panic!("add {id} to tests/e2e/programs/programs.toml"));
     for used in row(id).with.iter().map(String::as_str).chain([id]).map(row) {
-        let (pinned, installed) = (used.version(), used.installed.get_or_init(|| used.probe()));
+        let pinned = used.version();
+        let installed = used.installed.get_or_init(|| used.probe());
         assert!(numbers(installed).any(|found| found == pinned), "{} must be {pinned}, not {installed}", used.name);
     }
     let words: Vec<_> = row(id).run.as_deref().unwrap_or(id).split(' ').collect();
@@ -68,7 +69,8 @@ pub fn program(id: &str) -> Command {
 
 /// The command of a script or a launcher, which finds the program on its `PATH`.
 pub fn wrapper(executable: impl AsRef<OsStr>, id: &str) -> Command {
-    let (program, path) = (program(id), std::env::var_os("PATH").unwrap());
+    let program = program(id);
+    let path = std::env::var_os("PATH").unwrap();
     let directory = Path::new(program.get_program()).parent().filter(|directory| directory.is_absolute());
     let path = directory.map(Path::to_owned).into_iter().chain(std::env::split_paths(&path));
     let mut wrapper = isolated(executable);

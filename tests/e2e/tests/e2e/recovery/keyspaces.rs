@@ -89,7 +89,8 @@ async fn an_adoption_completes_with_whichever_sides_survive() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_put_to_a_moved_range_survives_an_adoption_beside_its_unreleased_source() {
     let cluster = layout([&[1], &[1], &[1]]).start().await.unwrap();
-    let (node, client) = (cluster.node(NodeId(1)), cluster.client().await.unwrap().with_deadline(TIMEOUT));
+    let node = cluster.node(NodeId(1));
+    let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     all_can_move(&client).await;
     client.put("e/k", "old").await.unwrap();
     let release = CrashPoint::Move(MoveEntry::Release, Moment::Unsent);

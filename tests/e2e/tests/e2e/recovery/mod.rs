@@ -29,7 +29,8 @@ pub async fn plan(cluster: &Cluster, survivors: &[u64]) -> Plan {
 
 /// Like [`plan`], with these options of `recover plan`.
 pub async fn plan_with(cluster: &Cluster, survivors: &[u64], options: &str) -> Plan {
-    let (cli, dir) = (Cli::of(cluster), cluster.dir().display());
+    let cli = Cli::of(cluster);
+    let dir = cluster.dir().display();
     let mut line = format!("recover plan {options} -o {dir}/plan.json");
     for id in survivors {
         assert_eq!(

@@ -86,7 +86,8 @@ impl Run {
 
     /// Recovers from the given image of each survivor, and compares the rows with the report.
     async fn recover(&self, now: usize, survivors: [(u64, usize); 2]) {
-        let (cluster, (name, acknowledged)) = (&self.cluster, &self.images[now]);
+        let cluster = &self.cluster;
+        let (name, acknowledged) = &self.images[now];
         cluster.kill_all().unwrap();
         for (node, image) in survivors {
             std::fs::remove_dir_all(cluster.node(NodeId(node)).data_dir()).unwrap();
@@ -122,7 +123,8 @@ impl Run {
 
 fn move_points() -> [CrashPoint; 7] {
     use MoveEntry::*;
-    let (step, mark) = (|entry| CrashPoint::Move(entry, Moment::Unsent), |mark| CrashPoint::Job(mark, Moment::Unsent));
+    let step = |entry| CrashPoint::Move(entry, Moment::Unsent);
+    let mark = |mark| CrashPoint::Job(mark, Moment::Unsent);
     [
         step(FirstChunk),
         step(FenceWrites),

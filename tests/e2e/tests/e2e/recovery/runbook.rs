@@ -23,7 +23,8 @@ impl Drop for Server {
 
 /// A line of the runbook, as typed on the machine of `node`.
 fn shell(cluster: &Cluster, node: &Node, line: &str) -> Command {
-    let (mut bash, survivor) = (Command::new("/bin/bash"), cluster.node(SURVIVOR));
+    let mut bash = Command::new("/bin/bash");
+    let survivor = cluster.node(SURVIVOR);
     bash.args(["--norc", "-uc", &format!("exec {line}")]).current_dir(cluster.dir());
     bash.env_clear().env("PATH", drover_binary().unwrap().parent().unwrap());
     bash.envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
@@ -33,7 +34,8 @@ fn shell(cluster: &Cluster, node: &Node, line: &str) -> Command {
 }
 
 fn serve(cluster: &Cluster, node: &Node, line: &str) -> Server {
-    let (mut command, log) = (shell(cluster, node, line), std::fs::File::create(node.log_path()).unwrap());
+    let mut command = shell(cluster, node, line);
+    let log = std::fs::File::create(node.log_path()).unwrap();
     command.stdout(log.try_clone().unwrap()).stderr(log);
     Server(spawn(command).unwrap())
 }

@@ -100,7 +100,8 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
 
     // Node 3 has no replica, and group 3 has no survivor.
     apply_and_start(&cluster, &plan(&cluster, &[1, 3]).await).await;
-    let (cli, client) = (Cli::of(&cluster), cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT));
+    let cli = Cli::of(&cluster);
+    let client = cluster.client_of(NodeId(3)).await.unwrap().with_deadline(TIMEOUT);
     client.put("y", "v").await.unwrap();
     assert_eq!(cluster.all_rows(NodeId(3)).await.unwrap().into_keys().collect::<Vec<_>>(), ["a", "y"]);
     let compat = cli.text("compat show").await;
@@ -113,7 +114,8 @@ async fn a_cluster_frozen_at_the_release_still_runs_on_it_after_a_recovery() {
 #[ignore = "deep tier"]
 async fn users_that_the_operator_keeps_and_the_policy_survive_but_holds_do_not() {
     let cluster = layout([&[2], &[1, 2], &[1, 2]]).with_tls().start().await.unwrap();
-    let (root, hour) = (cluster.client().await.unwrap().with_deadline(TIMEOUT), Duration::from_secs(3600));
+    let root = cluster.client().await.unwrap().with_deadline(TIMEOUT);
+    let hour = Duration::from_secs(3600);
     eventually("a hold", async || root.set_hold("backup", None, hour, "test").await).await;
     root.create_role("writer", &[Grant::Write("a".into())]).await.unwrap();
     root.create_user("ada", &["writer"]).await.unwrap();

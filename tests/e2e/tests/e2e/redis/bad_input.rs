@@ -42,7 +42,8 @@ fn echo(bytes: usize) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_input_gets_one_error_and_nothing_after_it_runs() {
     let redis = Redis::single().await;
-    let (address, mut client) = (redis.address(1), redis.client(1).await);
+    let address = redis.address(1);
+    let mut client = redis.client(1).await;
     for (input, cause) in [
         ("POST / HTTP/1.1\r\nHost: localhost\r\n\r\n", "not HTTP"),
         ("SET /key HTTP/1.1\r\n\r\n", "not HTTP"),
@@ -70,7 +71,8 @@ async fn malformed_input_gets_one_error_and_nothing_after_it_runs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_connection_is_still_read() {
     let redis = Redis::single().await;
-    let (address, mut client) = (redis.address(1), redis.client(1).await);
+    let address = redis.address(1);
+    let mut client = redis.client(1).await;
     // More than the kernel, the `backlog` pool and the largest command hold, all sent before the first read.
     let mut eager = Client::new(sent(&address, &echo(MIB / 4).repeat(320)).await);
     for _ in 0..320 {
@@ -87,8 +89,10 @@ async fn a_stalled_connection_is_still_read() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_pipeline_of_large_values_completes_if_it_is_sent_before_any_reply_is_read() {
-    let (redis, value) = (Redis::single().await, "v".repeat(10 << 10));
-    let (mut commands, mut expected) = (Vec::new(), Vec::new());
+    let redis = Redis::single().await;
+    let value = "v".repeat(10 << 10);
+    let mut commands = Vec::new();
+    let mut expected = Vec::new();
     for key in (0..5_000).map(|number| format!("key{number}")) {
         encode_command(["SET", &key, &value], &mut commands);
         encode_command(["GET", &key], &mut commands);
@@ -120,7 +124,9 @@ async fn commands_that_together_exceed_the_memory_take_turns() {
 async fn clients_that_keep_memory_are_closed_while_others_are_served() {
     let builder = Cluster::builder().nodes(1).data_groups(1).set("server.slow_client_timeout_ms", 200);
     let redis = Redis::start(builder.set("limits.inflight_bytes", "16MiB")).await;
-    let (node, address, mut client) = (redis.cluster.node(NodeId(1)), redis.address(1), redis.client(1).await);
+    let node = redis.cluster.node(NodeId(1));
+    let address = redis.address(1);
+    let mut client = redis.client(1).await;
     let admin = node.admin_address();
     assert_eq!(client.call(["SET", "large", &"a".repeat(2 * MIB)]).await.unwrap(), Reply::OK);
     let before = node.peak_resident_bytes().unwrap();
@@ -138,7 +144,8 @@ async fn clients_that_keep_memory_are_closed_while_others_are_served() {
         wait_metric(&admin, r#"drover_connections{port="redis"}"#, |open| open == 1).await;
     }
 
-    let (mut endless, commands) = (sent(&address, b"").await, echo(1000).repeat(1000));
+    let mut endless = sent(&address, b"").await;
+    let commands = echo(1000).repeat(1000);
     timeout(TIMEOUT, async { while endless.write_all(&commands).await.is_ok() {} }).await.unwrap();
     node.wait_log("send before they read have used up their memory", TIMEOUT).await.unwrap();
     wait_metric(&admin, "drover_inflight_bytes", |bytes| bytes == 0).await;

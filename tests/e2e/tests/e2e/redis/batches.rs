@@ -53,7 +53,8 @@ async fn with_remote_leader(deadline: &str) -> Redis {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reply_waits_for_its_commit_and_a_later_command_gets_a_later_snapshot() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1)).await;
-    let (mut second, mut other) = (redis.client(1).await, redis.client(2).await);
+    let mut second = redis.client(1).await;
+    let mut other = redis.client(2).await;
     let mut first = hold(&redis, UNSENT, "INCR hot").await;
     assert_eq!(pipeline(&mut second, "GET hot; EXISTS hot").await, "nil; 0");
 
@@ -73,7 +74,8 @@ async fn a_reply_waits_for_its_commit_and_a_later_command_gets_a_later_snapshot(
 
 async fn applies_once_if_the_leader_dies(moment: Moment) {
     let redis = with_remote_leader("60s").await;
-    let (mut client, point) = (redis.client(1).await, CrashPoint::Txn(TxnEntry::Commit, moment));
+    let mut client = redis.client(1).await;
+    let point = CrashPoint::Txn(TxnEntry::Commit, moment);
     assert_eq!(text(&mut client, "RPUSH jobs a b c").await, "3");
     let leader = redis.cluster.node(NodeId(2));
     leader.arm(Some(point), None).unwrap();
@@ -99,7 +101,8 @@ async fn a_batch_applies_once_if_its_leader_dies_earlier() {
 #[ignore = "deep tier"]
 async fn an_outcome_that_cannot_be_settled_closes_the_connection() {
     let redis = with_remote_leader("3s").await;
-    let (mut client, point) = (redis.client(1).await, CrashPoint::Txn(TxnEntry::Commit, Moment::Applied));
+    let mut client = redis.client(1).await;
+    let point = CrashPoint::Txn(TxnEntry::Commit, Moment::Applied);
     let leader = redis.cluster.node(NodeId(2));
     redis.cluster.node(NodeId(3)).kill().unwrap();
     leader.arm(Some(point), None).unwrap();
@@ -127,7 +130,8 @@ async fn an_oversized_command_fails_alone() {
         (format!("MSET hot 0 b0 v {} v", "k".repeat(70_000)), "ERR"),
         (mset("c", 60), "OK"),
     ];
-    let (mut first, mut clients) = (hold(&redis, UNSENT, "INCR hot").await, Vec::new());
+    let mut first = hold(&redis, UNSENT, "INCR hot").await;
+    let mut clients = Vec::new();
     for (command, _) in &commands {
         clients.push(redis.client(1).await);
         send(clients.last_mut().unwrap(), command).await;

@@ -32,7 +32,8 @@ async fn a_bitmap_stores_only_the_pages_that_were_written() {
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_changes_to_a_large_string_log_less_than_one_copy_of_it() {
     let redis = Redis::single().await;
-    let (client, native) = (&mut redis.client(1).await, redis.native().await);
+    let client = &mut redis.client(1).await;
+    let native = redis.native().await;
     // Random, because the log compresses its entries.
     let value: String = (0..200_000).map(|_| rand::random_range('a'..='z')).collect();
     let logged_bytes = async || metric(&redis.cluster, "drover_raftlog_appended_bytes_total").await;

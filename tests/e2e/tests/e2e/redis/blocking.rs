@@ -39,7 +39,8 @@ pub async fn wait_blocked(client: &mut Client, count: usize) {
 
 /// Blocks one client of node 1 after another.
 pub async fn block<const N: usize>(redis: &Redis, lines: [&str; N]) -> [Client; N] {
-    let (mut observer, mut clients) = (redis.client(1).await, Vec::new());
+    let mut observer = redis.client(1).await;
+    let mut clients = Vec::new();
     for line in lines {
         let mut client = redis.client(1).await;
         send(&mut client, line).await;
@@ -71,8 +72,10 @@ async fn waiters_are_served_in_order_before_the_next_command_and_ignore_other_ty
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_that_stops_pops_nothing_unless_its_commit_is_in_flight() {
     let redis = Redis::single().await;
-    let (node, churn) = (redis.cluster.node(NodeId(1)), redis.churn().await);
-    let (pusher, observer) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let node = redis.cluster.node(NodeId(1));
+    let churn = redis.churn().await;
+    let pusher = &mut redis.client(1).await;
+    let observer = &mut redis.client(1).await;
     let [leaving, mut staying] = block(&redis, ["BLPOP q 0"; 2]).await;
     node.arm(None, Place::ReadProven.into()).unwrap();
     send(pusher, "RPUSH q a b").await;
@@ -93,14 +96,16 @@ async fn a_waiter_that_stops_pops_nothing_unless_its_commit_is_in_flight() {
     assert_eq!(text(observer, &format!("CLIENT UNBLOCK {id} TIMEOUT")).await, "1");
     node.arm(None, None).unwrap();
     // On a slow machine, the locks expire and the push runs again alone.
-    let (moved, length) = (next(&mut staying).await, next(pusher).await);
+    let moved = next(&mut staying).await;
+    let length = next(pusher).await;
     assert_eq!((text(pusher, "LPOP z").await, length.as_str()), (moved, "2"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_push_through_another_node_is_missed() {
     let redis = Redis::start(Cluster::builder().nodes(3).data_groups(1)).await;
-    let (waiter, pusher) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    let waiter = &mut redis.client(1).await;
+    let pusher = &mut redis.client(2).await;
     // The database does not exist yet.
     assert_eq!([text(waiter, "SELECT 3").await, text(pusher, "SELECT 3").await], ["OK"; 2]);
     for round in 0..40 {
@@ -121,9 +126,11 @@ async fn no_push_through_another_node_is_missed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_and_subscribers_end_at_a_detach_and_at_a_shutdown() {
     let redis = Redis::single().await;
-    let (cli, client) = (Cli::of(&redis.cluster), &mut redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let client = &mut redis.client(1).await;
     let start = async |client: &mut Client| {
-        let ([waiter], mut subscriber) = (block(&redis, ["BLPOP q 0"]).await, redis.client(1).await);
+        let [waiter] = block(&redis, ["BLPOP q 0"]).await;
+        let mut subscriber = redis.client(1).await;
         assert_eq!(text(&mut subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
         assert_eq!([text(client, "PUBLISH c m").await, next(&mut subscriber).await], ["1", "[message, c, m]"]);
         (waiter, subscriber)
@@ -145,7 +152,8 @@ async fn waiters_and_subscribers_end_at_a_detach_and_at_a_shutdown() {
 #[ignore = "deep tier"]
 async fn waiters_and_subscribers_get_everything_once_through_moves_and_a_leader_kill() {
     let redis = Redis::start(Cluster::builder().nodes(3).data_groups(2)).await;
-    let (is_done, mut subscriber) = (AtomicBool::new(false), redis.client(1).await);
+    let is_done = AtomicBool::new(false);
+    let mut subscriber = redis.client(1).await;
     assert_eq!(text(&mut subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
     let disturb = async {
         let churning = redis.churn().await.start(&[b"\0\0m\x80"[..].into(), head_key("q")]);
@@ -159,7 +167,8 @@ async fn waiters_and_subscribers_get_everything_once_through_moves_and_a_leader_
         is_done.store(true, SeqCst);
     };
     let produce = async {
-        let (client, mut count) = (&mut redis.client(2).await, 0);
+        let client = &mut redis.client(2).await;
+        let mut count = 0;
         while !is_done.load(SeqCst) {
             let reply = last(client, &format!("MULTI; RPUSH q {count}; PUBLISH c {count}; EXEC")).await;
             count += usize::from(!reply.contains("LOADING"));
@@ -168,7 +177,8 @@ async fn waiters_and_subscribers_get_everything_once_through_moves_and_a_leader_
         count
     };
     let consume = async |timeout: &str| {
-        let (client, mut popped) = (&mut redis.client(1).await, Vec::<usize>::new());
+        let client = &mut redis.client(1).await;
+        let mut popped = Vec::<usize>::new();
         loop {
             match text(client, &format!("BLPOP q {timeout}")).await.as_str() {
                 "[q, end]" => return popped,
@@ -196,7 +206,8 @@ async fn an_isolated_node_fails_pings_and_ends_its_waits() {
     let sqs = aws::Client::new(Default::default(), &redis.cluster.node(NodeId(1)).aws_address());
     let queue = aws::sqs(&sqs, "CreateQueue", json!({"QueueName": "jobs"})).await;
     let poll = sqs.sqs("ReceiveMessage", json!({"QueueUrl": queue["QueueUrl"], "WaitTimeSeconds": 20}));
-    let (mut subscriber, mut prober) = (redis.client(1).await, redis.client(1).await);
+    let mut subscriber = redis.client(1).await;
+    let mut prober = redis.client(1).await;
     let (polled, ()) = tokio::join!(poll, async {
         let [mut popper] = block(&redis, ["BRPOP jobs 0"]).await;
         text(&mut subscriber, "SUBSCRIBE news").await;

@@ -38,7 +38,8 @@ pub(super) fn items(reply: Reply) -> Vec<Reply> {
 
 async fn assert_members(client: &mut Client, name: &str, count: usize) {
     assert_eq!(text(client, &format!("SCARD {name}")).await, count.to_string());
-    let (mut cursor, mut expected) = ("0".to_owned(), (0..count).map(member));
+    let mut cursor = "0".to_owned();
+    let mut expected = (0..count).map(member);
     loop {
         let mut page = items(call(client, &format!("SSCAN {name} {cursor} COUNT {}", count / 3)).await);
         items(page.remove(1)).iter().for_each(|found| assert_eq!(Some(show(found)), expected.next()));
@@ -60,7 +61,8 @@ pub(super) async fn nth_row(redis: &Redis, name: &str, index: usize) -> Bytes {
 
 /// Waits until the keys of database 0 have this many rows.
 pub(super) async fn wait_rows(redis: &Redis, expected: u64) {
-    let (native, keys) = (redis.native().await, Interval::new(head_key(""), End::Unbounded).unwrap());
+    let native = redis.native().await;
+    let keys = Interval::new(head_key(""), End::Unbounded).unwrap();
     let poll = async || {
         let count = native.count(keys.clone(), None).await.unwrap();
         assert!(count >= expected, "live rows are gone: {count} of {expected} remain");
@@ -73,10 +75,12 @@ pub(super) async fn wait_rows(redis: &Redis, expected: u64) {
 
 /// Returns the cluster that the set was restored into.
 async fn split_move_merge_and_restore(source: &Redis, count: usize) -> Redis {
-    let (client, churn) = (&mut source.client(1).await, source.churn().await);
+    let client = &mut source.client(1).await;
+    let churn = source.churn().await;
     fill(client, "SADD big", "", count).await;
     assert_eq!(text(client, "EXPIREAT big 9000000000").await, "1");
-    let (first, middle) = (nth_row(source, "big", 1).await, nth_row(source, "big", count / 2).await);
+    let first = nth_row(source, "big", 1).await;
+    let middle = nth_row(source, "big", count / 2).await;
     let home = churn.split(&first).await.unwrap();
     churn.split(&middle).await.unwrap();
     assert_members(client, "big", count).await;
@@ -91,7 +95,8 @@ async fn split_move_merge_and_restore(source: &Redis, count: usize) -> Redis {
     }
     assert_members(client, "big", count).await;
 
-    let (target, repository) = (Redis::single().await, source.cluster.dir().join("backups"));
+    let target = Redis::single().await;
+    let repository = source.cluster.dir().join("backups");
     for (redis, verb) in [(source, "backup create"), (&target, "restore")] {
         Cli::of(&redis.cluster).text(&format!("{verb} {} --timeout 60s", repository.display())).await;
     }
@@ -132,7 +137,8 @@ async fn a_million_elements_survive_the_same_and_their_space_comes_back() {
         tables.filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>()
     };
     assert!(table_bytes() > 5_000_000);
-    let (client, native) = (&mut redis.client(1).await, redis.native().await);
+    let client = &mut redis.client(1).await;
+    let native = redis.native().await;
     for hold in native.holds().await.unwrap().holds {
         native.release_hold(&hold.name, "test").await.unwrap();
     }
@@ -146,7 +152,8 @@ async fn a_million_elements_survive_the_same_and_their_space_comes_back() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_walk_deletes_overwritten_and_expired_generations_but_none_that_is_being_restored() {
     let redis = Redis::single().await;
-    let (client, native) = (&mut redis.client(1).await, redis.native().await);
+    let client = &mut redis.client(1).await;
+    let native = redis.native().await;
     for name in ["expired", "overwritten", "recreated", "restored"] {
         fill(client, &format!("SADD {name}"), "", 1_500).await;
     }
@@ -177,7 +184,8 @@ async fn the_walk_deletes_overwritten_and_expired_generations_but_none_that_is_b
 #[ignore = "deep tier"]
 async fn a_long_walk_continues_from_its_stored_position_and_then_rests() {
     let redis = Redis::single().await;
-    let (client, native) = (&mut redis.client(1).await, redis.native().await);
+    let client = &mut redis.client(1).await;
+    let native = redis.native().await;
     for chunk in 0..8 {
         let pairs: Vec<_> = (0..CHUNK).map(|number| format!("{chunk}-{number} v")).collect();
         assert_eq!(text(client, &format!("MSET {}", pairs.join(" "))).await, "OK");
@@ -193,7 +201,8 @@ async fn a_long_walk_continues_from_its_stored_position_and_then_rests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn flushes_beside_a_writer_leave_each_collection_whole_or_absent() {
     let redis = Redis::single().await;
-    let (writer, flusher) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let writer = &mut redis.client(1).await;
+    let flusher = &mut redis.client(1).await;
     for round in 0..12 {
         let write = async {
             for name in ["a", "b", "a"] {
@@ -251,7 +260,8 @@ async fn a_pop_takes_one_scan_after_a_million_pops() {
 #[ignore = "deep tier"]
 async fn a_recovery_detaches_torn_collections_and_the_whole_ones_work_after_an_attach() {
     let redis = Redis::start(layout([&[2], &[3], &[1]])).await;
-    let (client, churn) = (&mut redis.client(1).await, redis.churn().await);
+    let client = &mut redis.client(1).await;
+    let churn = redis.churn().await;
     for name in ["kept", "torn", "without-head"] {
         fill(client, &format!("SADD {name}"), "", 200).await;
     }

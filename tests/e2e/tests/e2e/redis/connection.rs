@@ -27,7 +27,8 @@ async fn expect(client: &mut Client, script: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover_lacks() {
     let redis = Redis::single().await;
-    let (mut client, mut other) = (redis.client(1).await, redis.client(1).await);
+    let mut client = redis.client(1).await;
+    let mut other = redis.client(1).await;
     let script = "\
         HELLO 4 => NOPROTO
         HELLO 3 SETNAME => Syntax error in HELLO option 'SETNAME'
@@ -85,8 +86,10 @@ async fn a_library_can_set_up_its_connection_but_is_promised_nothing_that_drover
 async fn a_connection_has_little_time_and_memory_until_it_authenticates_and_then_reaches_only_its_user() {
     let builder = Cluster::builder().nodes(1).data_groups(1).with_tls().set("server.handshake_timeout_ms", "8s");
     let redis = Redis::start(builder).await;
-    let (address, dialer) = (redis.address(1), redis.cluster.certs().dialer(None));
-    let (mut idle, mut silent) = (dial(&dialer, &address).await, dial(&Dialer::default(), &address).await);
+    let address = redis.address(1);
+    let dialer = redis.cluster.certs().dialer(None);
+    let mut idle = dial(&dialer, &address).await;
+    let mut silent = dial(&Dialer::default(), &address).await;
     let admin = redis.cluster.client().await.unwrap().with_deadline(TIMEOUT);
     admin.create_role("app", &[Grant::Read("a".into())]).await.unwrap();
     admin.create_user("app", &["app"]).await.unwrap();
@@ -116,8 +119,11 @@ async fn a_connection_has_little_time_and_memory_until_it_authenticates_and_then
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_flag_opens_the_port_on_loopback_and_a_stopping_node_answers_every_command_that_it_ran() {
-    let (cluster, port) = (Cluster::builder().start_alone(None).await.unwrap(), Port::take().unwrap());
-    let (node, address, dialer) = (cluster.node(NodeId(1)), port.address(), Dialer::default());
+    let cluster = Cluster::builder().start_alone(None).await.unwrap();
+    let port = Port::take().unwrap();
+    let node = cluster.node(NodeId(1));
+    let address = port.address();
+    let dialer = Dialer::default();
     node.kill().unwrap();
     node.set_flags(&["--redis-listen", &format!("0.0.0.0:{}", port.number())]);
     node.start().unwrap();
@@ -130,7 +136,8 @@ async fn one_flag_opens_the_port_on_loopback_and_a_stopping_node_answers_every_c
         eventually("the port", async || Resp::probe(&dialer, &address).await).await;
         dial(&dialer, &address).await
     };
-    let (mut client, mut blocked) = (start().await, dial(&dialer, &address).await);
+    let mut client = start().await;
+    let mut blocked = dial(&dialer, &address).await;
     cluster.client().await.unwrap().with_deadline(TIMEOUT).keyspace("jobs").await.unwrap();
     blocked.send(["BLPOP", "list", "0"]).await.unwrap();
     wait_blocked(&mut client, 1).await;

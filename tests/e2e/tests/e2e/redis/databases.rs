@@ -16,7 +16,8 @@ async fn keyspaces(redis: &Redis) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_appears_on_its_first_write() {
     let redis = Redis::single().await;
-    let (mut one, mut two) = (redis.client(1).await, redis.client(1).await);
+    let mut one = redis.client(1).await;
+    let mut two = redis.client(1).await;
     let reads =
         "SET k 0; SELECT 15; GET k; DEL k; SCAN 0; FLUSHDB; BLPOP k 0.01; EVAL return(1) 1 k; MULTI; LPOP k; EXEC";
     assert_eq!(pipeline(&mut one, reads).await, "OK; OK; nil; 0; [0, []]; OK; nil; 1; OK; QUEUED; [nil]");
@@ -43,7 +44,8 @@ async fn a_database_appears_on_its_first_write() {
 #[ignore = "deep tier"]
 async fn an_isolated_node_does_not_take_a_new_database_for_an_empty_one() {
     let redis = Redis::start(Cluster::builder().data_groups(1).with_proxies()).await;
-    let (mut writer, mut reader) = (redis.client(1).await, redis.client(3).await);
+    let mut writer = redis.client(1).await;
+    let mut reader = redis.client(3).await;
     assert_eq!(pipeline(&mut reader, "SELECT 4; GET k").await, "OK; nil");
     redis.cluster.isolate(NodeId(3));
     let write = async || (pipeline(&mut writer, "SELECT 4; SET k 1").await == "OK; OK").then_some(()).ok_or("refused");

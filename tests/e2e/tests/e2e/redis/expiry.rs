@@ -9,7 +9,7 @@ use drover_testkit::wait::eventually;
 use super::{Redis, head_key, pipeline, show, text};
 
 const DELETE_ALL: &str = "local keys, deleted = redis.call('keys', 'cache:*'), 0
-    for _, key in ipairs(keys) do deleted = deleted + redis.call('del', key) end
+    for _, key in ipairs(keys) do deleted += redis.call('del', key) end
     return deleted == #keys and deleted";
 
 async fn eval(client: &mut Client, script: &str) -> String {
@@ -87,18 +87,21 @@ async fn a_busy_cache_is_emptied_and_no_key_returns() {
         if is_spread {
             spread(&redis).await;
         }
-        let (names, started) = (fill(client, 5_000, 20).await, Instant::now());
+        let names = fill(client, 5_000, 20).await;
+        let started = Instant::now();
         assert_found_keys(&text(client, &format!("DEL {names}")).await);
         eprintln!("DEL took {:?}", started.elapsed());
 
         text(client, "DEL done").await;
-        let (names, started) = (fill(client, 12_000, 50).await, Instant::now());
+        let names = fill(client, 12_000, 50).await;
+        let started = Instant::now();
         // The script records how many of the first keys it found. No earlier reader may have found fewer.
         let first: Vec<_> = names.split(' ').take(2_000).collect();
         let count = format!("redis.call('exists', unpack({{'{}'}}))", first.join("', '"));
         let script = format!("redis.call('set', 'done', {count}) {DELETE_ALL}");
         let probe = format!("return redis.call('exists', 'done') == 0 and {count}");
-        let (mut fewest, mut longest) = (u32::MAX, Duration::ZERO);
+        let mut fewest = u32::MAX;
+        let mut longest = Duration::ZERO;
         let read = async {
             while let Ok(found) = eval(reader, &probe).await.parse::<u32>() {
                 assert!(found <= fewest);

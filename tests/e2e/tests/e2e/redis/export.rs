@@ -25,7 +25,8 @@ struct Setup {
 
 impl Setup {
     async fn of(drover: Redis, reference: ReferenceValkey) -> Self {
-        let (source, target) = (drover.client(1).await, Client::connect(reference.address()).await.unwrap());
+        let source = drover.client(1).await;
+        let target = Client::connect(reference.address()).await.unwrap();
         Self { drover, reference, source, target }
     }
 
@@ -155,8 +156,10 @@ async fn an_export_waits_for_a_popped_job_that_may_return_and_names_the_setting_
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn an_export_logs_in_to_both_sides_and_refuses_to_copy_a_part() {
-    let (drover, port) = (Redis::start(Cluster::builder().nodes(1).with_tls()).await, Port::take().unwrap());
-    let (dir, cli) = (drover.cluster.certs_dir().unwrap().display().to_string(), Cli::of(&drover.cluster));
+    let drover = Redis::start(Cluster::builder().nodes(1).with_tls()).await;
+    let port = Port::take().unwrap();
+    let dir = drover.cluster.certs_dir().unwrap().display().to_string();
+    let cli = Cli::of(&drover.cluster);
     let flags = format!(
         "--tls-port {} --tls-cert-file {dir}/node.crt --tls-key-file {dir}/node.key --tls-ca-cert-file {dir}/ca.crt \
          --databases 2 --proto-max-bulk-len 1mb",

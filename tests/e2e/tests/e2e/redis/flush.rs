@@ -19,8 +19,10 @@ async fn add_keys(client: &mut Client, count: usize) {
 
 /// Runs `flush` while one client writes pairs of keys in turn to `databases`. Only the last pairs may remain, and whole.
 async fn assert_one_instant(redis: &Redis, nodes: [u64; 2], flush: &str, databases: usize) {
-    let (writer, flusher) = (&mut redis.client(nodes[0]).await, &mut redis.client(nodes[1]).await);
-    let (written, is_flushed) = (tokio::sync::watch::Sender::new(0), Cell::new(false));
+    let writer = &mut redis.client(nodes[0]).await;
+    let flusher = &mut redis.client(nodes[1]).await;
+    let written = tokio::sync::watch::Sender::new(0);
+    let is_flushed = Cell::new(false);
     let write = async {
         while !is_flushed.get() {
             let pair = *written.borrow();
@@ -35,7 +37,8 @@ async fn assert_one_instant(redis: &Redis, nodes: [u64; 2], flush: &str, databas
         is_flushed.set(true);
     };
     tokio::join!(write, flush);
-    let (pairs, mut found) = (*written.borrow(), String::new());
+    let pairs = *written.borrow();
+    let mut found = String::new();
     for pair in 0..pairs {
         found += &pipeline(writer, &format!("SELECT {}; EXISTS a{pair} z{pair}", pair % databases)).await[4..];
     }
@@ -46,7 +49,8 @@ async fn assert_one_instant(redis: &Redis, nodes: [u64; 2], flush: &str, databas
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_beside_a_writer_takes_effect_at_one_instant_or_not_at_all() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(2).set("txn.max_mutations", 500)).await;
-    let (client, churn) = (&mut redis.client(1).await, redis.churn().await);
+    let client = &mut redis.client(1).await;
+    let churn = redis.churn().await;
     for (key, group) in [head_key("a"), head_key("n")].iter().zip(&churn.groups) {
         churn.place(key, *group).await.unwrap();
     }
@@ -88,8 +92,10 @@ async fn a_large_flush_outlasts_expiries_and_the_writers_of_other_nodes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_includes_a_database_that_gets_its_first_key_meanwhile() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (flusher, writer) = (&mut redis.client(1).await, &mut redis.client(1).await);
-    let (node, point) = (redis.cluster.node(NodeId(1)), CrashPoint::At(Place::TxnPrepared));
+    let flusher = &mut redis.client(1).await;
+    let writer = &mut redis.client(1).await;
+    let node = redis.cluster.node(NodeId(1));
+    let point = CrashPoint::At(Place::TxnPrepared);
     assert_eq!(text(writer, "SET old v").await, "OK");
     node.arm(None, Some(point)).unwrap();
     let write = async {
@@ -106,7 +112,9 @@ async fn a_flush_includes_a_database_that_gets_its_first_key_meanwhile() {
 async fn a_flush_whose_coordinator_died_completes_after_the_keyspace_of_its_primary_is_dropped() {
     // Only a reader resolves the locks.
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.lock_ttl_ms", 600_000)).await;
-    let (cluster, node, client) = (&redis.cluster, redis.cluster.node(NodeId(1)), &mut redis.client(1).await);
+    let cluster = &redis.cluster;
+    let node = redis.cluster.node(NodeId(1));
+    let client = &mut redis.client(1).await;
     assert_eq!(pipeline(client, "SET k v; SELECT 1; SET k v").await, "OK; OK; OK");
     let point = CrashPoint::Txn(TxnEntry::Decide, Moment::Answered);
     node.arm(Some(point), None).unwrap();

@@ -32,7 +32,8 @@ pub async fn forwarded(cluster: &Cluster, node: u64, outcome: &str) -> u64 {
 
 /// Returns a client of node 1, once that forwards the commands on `key`.
 pub async fn make_busy(redis: &Redis, key: &str) -> Client {
-    let (mut client, before) = (redis.client(1).await, forwarded(&redis.cluster, 1, "ran").await);
+    let mut client = redis.client(1).await;
+    let before = forwarded(&redis.cluster, 1, "ran").await;
     let is_forwarded = async || {
         assert_eq!(text(&mut client, &format!("EVAL return(1) 1 {key}")).await, "1");
         (forwarded(&redis.cluster, 1, "ran").await > before).then_some(()).ok_or("it ran on node 1")
@@ -48,7 +49,9 @@ async fn start_patient() -> Redis {
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_transactions_and_waiting_pops_commit_on_the_leader() {
     let redis = start_patient().await;
-    let (mut waiter, mut other, origin) = (redis.client(1).await, redis.client(2).await, redis.cluster.node(NodeId(1)));
+    let mut waiter = redis.client(1).await;
+    let mut other = redis.client(2).await;
+    let origin = redis.cluster.node(NodeId(1));
     let name = text(&mut other, "SCRIPT LOAD return{redis.call('rpush',KEYS[1],'a'),redis.call('incr','n')}").await;
     let mut client = make_busy(&redis, "jobs").await;
     origin.arm(None, Some(UNSENT)).unwrap();
@@ -81,8 +84,10 @@ async fn scripts_transactions_and_waiting_pops_commit_on_the_leader() {
 }
 
 async fn applies_once_if_the_executor_dies(moment: Moment) {
-    let (redis, point) = (start_patient().await, CrashPoint::Txn(TxnEntry::Commit, moment));
-    let (mut client, executor) = (make_busy(&redis, "jobs").await, redis.cluster.node(NodeId(2)));
+    let redis = start_patient().await;
+    let point = CrashPoint::Txn(TxnEntry::Commit, moment);
+    let mut client = make_busy(&redis, "jobs").await;
+    let executor = redis.cluster.node(NodeId(2));
     assert_eq!(text(&mut client, "RPUSH jobs a b c").await, "3");
     executor.arm(Some(point), None).unwrap();
     assert_eq!(pipeline(&mut client, "LPOP jobs; INCR count").await, "a; 1");
@@ -107,7 +112,8 @@ async fn a_forwarded_command_applies_once_if_its_executor_dies_earlier() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_pop_takes_nothing_once_its_client_has_left() {
     let redis = start_patient().await;
-    let (mut client, executor) = (make_busy(&redis, "jobs").await, redis.cluster.node(NodeId(2)));
+    let mut client = make_busy(&redis, "jobs").await;
+    let executor = redis.cluster.node(NodeId(2));
     assert_eq!(text(&mut client, "RPUSH jobs a").await, "1");
     let returned = forwarded(&redis.cluster, 1, "returned").await;
     executor.arm(None, Some(UNSENT)).unwrap();
@@ -125,10 +131,12 @@ async fn a_forwarded_pop_takes_nothing_once_its_client_has_left() {
 #[ignore = "deep tier"]
 async fn a_receipt_outlasts_a_flush_and_a_move_while_its_executor_is_silent() {
     let redis = Redis::start(Cluster::builder().data_groups(2).set("limits.default_deadline_ms", "60s")).await;
-    let (churn, point) = (redis.churn().await, CrashPoint::Txn(TxnEntry::Commit, Moment::Answered));
+    let churn = redis.churn().await;
+    let point = CrashPoint::Txn(TxnEntry::Commit, Moment::Answered);
     let source = churn.split(&head_key("a")).await.unwrap();
     redis.cluster.lead(source, NodeId(2), TIMEOUT).await.unwrap();
-    let (mut client, executor) = (make_busy(&redis, "count").await, redis.cluster.node(NodeId(2)));
+    let mut client = make_busy(&redis, "count").await;
+    let executor = redis.cluster.node(NodeId(2));
     executor.arm(None, Some(point)).unwrap();
     send(&mut client, "INCR count").await;
     executor.wait_held(point, 1, TIMEOUT).await.unwrap();

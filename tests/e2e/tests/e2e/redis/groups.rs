@@ -58,7 +58,8 @@ async fn each_group_serves_one_waiter_and_the_others_learn_when_it_ends() {
 async fn groups_survive_a_move_a_merge_and_a_restore_and_their_rows_are_swept() {
     const ALL: &str = "XINFO STREAM s FULL COUNT 0";
     let (source, target) = tokio::join!(Redis::single(), Redis::single());
-    let (client, churn) = (&mut source.client(1).await, source.churn().await);
+    let client = &mut source.client(1).await;
+    let churn = source.churn().await;
     fill(client, "s", 1_001).await;
     let middle = nth_row(&source, "s", 1_500).await;
     let home = churn.split(&middle).await.unwrap();
@@ -119,7 +120,8 @@ async fn a_million_pending_entries_cost_a_call_no_more_requests_than_ten_thousan
     ] {
         let mut costs = Vec::new();
         for key in ["few", "many"] {
-            let (before, started) = (requests().await, Instant::now());
+            let before = requests().await;
+            let started = Instant::now();
             let reply = call(client, &line.replace('$', key)).await;
             assert!(!matches!(reply, Reply::Error(_)), "{line}: {reply:?}");
             costs.push((started.elapsed(), requests().await - before));

@@ -7,8 +7,10 @@ use super::{Redis, call};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_and_drover_continue_each_others_hyperloglogs_with_the_same_counts() {
-    let (drover, redis) = (Redis::single().await, ReferenceValkey::start_redis(&[]).await.unwrap());
-    let (ours, theirs) = (&mut drover.client(1).await, &mut Client::connect(redis.address()).await.unwrap());
+    let drover = Redis::single().await;
+    let redis = ReferenceValkey::start_redis(&[]).await.unwrap();
+    let ours = &mut drover.client(1).await;
+    let theirs = &mut Client::connect(redis.address()).await.unwrap();
     for (step, count) in [0, 1, 30, 1_400, 150, 150, 5_000, 100_000].into_iter().enumerate() {
         let add =
             format!("PFADD p{}", (0..count).map(|number| format!(" {step}:{number}:{number}")).collect::<String>());

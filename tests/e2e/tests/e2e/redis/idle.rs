@@ -53,7 +53,8 @@ async fn idle_workers_share_their_reads_and_miss_no_job() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_poll_that_skips_its_first_run_replies_as_any_other() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
-    let (root, admin) = (redis.cluster.client().await.unwrap(), &mut redis.client(1).await);
+    let root = redis.cluster.client().await.unwrap();
+    let admin = &mut redis.client(1).await;
     root.create_user("guest", &[]).await.unwrap();
     let token = root.create_token("guest", Duration::from_secs(3600)).await.unwrap().token;
 
@@ -67,7 +68,8 @@ async fn a_poll_that_skips_its_first_run_replies_as_any_other() {
     text(admin, "DEL urgent jobs").await;
 
     // Without a read, nothing shows that the lists are still empty.
-    let (worker, node) = (&mut idle_worker(&redis).await, redis.cluster.node(NodeId(1)));
+    let worker = &mut idle_worker(&redis).await;
+    let node = redis.cluster.node(NodeId(1));
     node.arm(None, Place::ReadProven.into()).unwrap();
     send(worker, POLL).await;
     assert!(tokio::time::timeout(Duration::from_secs(1), next(worker)).await.is_err());

@@ -49,7 +49,8 @@ async fn terms(redis: &Redis) -> Vec<u64> {
 
 /// A producer on another node keeps writing the list meanwhile.
 async fn migrate(redis: &Redis, jobs: usize, bytes: usize) {
-    let (client, producer) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    let client = &mut redis.client(1).await;
+    let producer = &mut redis.client(2).await;
     add_jobs(client, "'zadd', 'delayed', 7, job", jobs, bytes).await;
     let mut pushed = 0;
     let push = async {
@@ -73,7 +74,8 @@ async fn a_script_may_write_more_than_a_request_while_its_keys_are_contended() {
     churn.place(&head_key("ready"), churn.groups[1]).await.unwrap();
     migrate(&redis, 2_500, 20).await;
 
-    let (client, waiter) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let client = &mut redis.client(1).await;
+    let waiter = &mut redis.client(1).await;
     send(waiter, "BLMPOP 0 1 bulk LEFT COUNT 1500").await;
     assert_waits(waiter).await;
     fill(client, "RPUSH bulk", "", 1_501).await;
@@ -87,7 +89,7 @@ async fn a_large_script_needs_few_requests_for_its_undeclared_keys() {
     add_jobs(client, "'set', 'job:' .. n, job", 3_000, 20).await;
     let requests = async || metric(&redis.cluster, "drover_request_seconds_count").await;
     let script = "local found = 0
-        for n = 1, 3001 do found = found + redis.call('del', 'job:' .. n * 997 % 3001, 'job:' .. n .. ':log') end
+        for n = 1, 3001 do found += redis.call('del', 'job:' .. n * 997 % 3001, 'job:' .. n .. ':log') end
         return found";
     let before = requests().await;
     assert_eq!(eval(client, script, &[]).await, "3000");
@@ -100,7 +102,8 @@ async fn a_large_script_needs_few_requests_for_its_undeclared_keys() {
 #[ignore = "deep tier"]
 async fn backlogs_move_in_one_command_without_an_election() {
     let redis = Redis::start(Cluster::builder().data_groups(1).set("limits.default_deadline_ms", "10s")).await;
-    let (client, before) = (&mut redis.client(1).await, terms(&redis).await);
+    let client = &mut redis.client(1).await;
+    let before = terms(&redis).await;
     for (jobs, bytes) in [(9_000, 2_000), (40_000, 500), (100_000, 1_000)] {
         migrate(&redis, jobs, bytes).await;
     }
@@ -119,7 +122,8 @@ async fn backlogs_move_in_one_command_without_an_election() {
 #[ignore = "deep tier"]
 async fn a_transaction_writes_a_million_rows_and_no_more() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (client, before) = (&mut redis.client(1).await, terms(&redis).await);
+    let client = &mut redis.client(1).await;
+    let before = terms(&redis).await;
     let push = |count| format!("local v = ('v'):rep(110) for n = 1, {count} do redis.call('rpush', 'l', v) end");
     assert!(eval(client, &push(1_000_000), &["l"]).await.contains("more than 1000000 rows"));
     assert_eq!(eval(client, &push(999_999), &["l"]).await, "nil");
@@ -154,7 +158,8 @@ fn assert_memory(redis: &Redis) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_outlasts_the_large_script_that_has_read_it_and_no_longer() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 100)).await;
-    let (node, point) = (redis.cluster.node(NodeId(1)), CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Unsent));
+    let node = redis.cluster.node(NodeId(1));
+    let point = CrashPoint::Txn(TxnEntry::PreparePrimary, Moment::Unsent);
     let [worker, getter, lister] = &mut [redis.client(1).await, redis.client(1).await, redis.client(1).await];
     pipeline(worker, "SET lock mine EX 5; SET other mine EX 5; SET later mine EX 300; SET clock 1 EX 5").await;
     let later = text(worker, "PEXPIRETIME later").await;
@@ -177,7 +182,8 @@ async fn a_lock_outlasts_the_large_script_that_has_read_it_and_no_longer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_outwait_a_slow_script_until_it_is_killed() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1).set("limits.default_deadline_ms", "3s")).await;
-    let (slow, killer) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    let slow = &mut redis.client(1).await;
+    let killer = &mut redis.client(2).await;
     assert!(text(killer, "SCRIPT KILL").await.starts_with("NOTBUSY"));
     slow.send(["EVAL", "redis.call('incrby', 'n', 100) while true do end", "3", "n", "s", "t"]).await.unwrap();
     let native = redis.native().await;
@@ -204,10 +210,12 @@ async fn commands_outwait_a_slow_script_until_it_is_killed() {
 async fn a_large_commit_is_atomic_if_its_coordinator_dies() {
     let builder = Cluster::builder().data_groups(1).set("txn.max_mutations", 1_000).set("txn.lock_ttl_ms", "2s");
     let redis = Redis::start(builder).await;
-    let (node, other) = (redis.cluster.node(NodeId(1)), &mut redis.client(2).await);
+    let node = redis.cluster.node(NodeId(1));
+    let other = &mut redis.client(2).await;
     add_jobs(other, "'rpush', 'old', job", 6_000, 20).await;
     for (entry, survivor) in [(TxnEntry::PrepareSecondary, "old"), (TxnEntry::Decide, "new")] {
-        let (point, mut client) = (CrashPoint::Txn(entry, Moment::Answered), redis.client(1).await);
+        let point = CrashPoint::Txn(entry, Moment::Answered);
+        let mut client = redis.client(1).await;
         node.arm(Some(point), None).unwrap();
         client.call(["RENAME", "old", "new"]).await.unwrap_err();
         node.wait_crash(point, TIMEOUT).await.unwrap();

@@ -6,12 +6,15 @@ use crate::cli::Cli;
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_and_watches_use_the_names_of_redis_keys() {
     let redis = Redis::single().await;
-    let (cli, native, mut client) = (Cli::of(&redis.cluster), redis.native().await, redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let native = redis.native().await;
+    let mut client = redis.client(1).await;
     let scoped = |line: &str| format!("{line} --keyspace redis --timeout 1m");
     let route = cli.json(&scoped("route show jobs")).await["route"].take();
     let right = cli.json(&scoped(&format!("route split {} jobs", route["route"]))).await["routes"][1].take();
     assert_eq!([&right["start_in"]["redis_key"], &right["start_in"]["key"]], ["jobs", "jobs\0\x01"]);
-    let (id, target) = (&right["route"], if route["group"] == 2 { 3 } else { 2 });
+    let id = &right["route"];
+    let target = if route["group"] == 2 { 3 } else { 2 };
     let move_from = |key| format!("route move {id} --from {key} --to-key k --to-group {target} --max-pause 10s --wait");
     let refusal = cli.run(&scoped(&move_from("a"))).await.err;
     assert!(refusal.contains(&format!(r#""a" is outside route {id}, which holds "jobs" to"#)), "{refusal}");

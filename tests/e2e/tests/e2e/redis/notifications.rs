@@ -47,7 +47,8 @@ async fn expect(client: &mut Client, subscriber: &mut Client, commands: &str, ev
 #[tokio::test(flavor = "multi_thread")]
 async fn every_path_of_a_write_notifies_if_it_commits() {
     let redis = Redis::single().await;
-    let (client, subscriber) = (&mut redis.client(1).await, &mut subscribe(&redis, 1).await);
+    let client = &mut redis.client(1).await;
+    let subscriber = &mut subscribe(&redis, 1).await;
     let _waiters = block(&redis, ["BLMOVE q r LEFT RIGHT 0"]).await;
     for (commands, events) in [
         ("SET a 1; CONFIG SET notify-keyspace-events EA", ""),
@@ -77,7 +78,8 @@ async fn every_path_of_a_write_notifies_if_it_commits() {
 #[ignore = "deep tier"]
 async fn spring_session_hears_of_its_own_sessions_only() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
-    let (cli, root) = (Cli::of(&redis.cluster), &mut redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let root = &mut redis.client(1).await;
     cli.text("role create app --keyspace redis --read spring: --write spring:").await;
     cli.text("user create app --role app").await;
     let connect = async || dial(&redis.cluster.certs().dialer(Some("app")), &redis.address(1)).await;
@@ -105,7 +107,8 @@ async fn each_expiry_is_reported_once_and_before_its_key_returns_while_ranges_mo
     assert_eq!(text(&mut redis.client(3).await, &format!("{SET} Exn")).await, "OK");
     let churning = redis.churn().await.start(&[b"\0\0n".to_vec(), b"\0\0y".to_vec()]);
     let contend = async |node| {
-        let (mut client, mut taken) = (redis.client(node).await, 0);
+        let mut client = redis.client(node).await;
+        let mut taken = 0;
         while taken < 20 {
             let command = format!("EVAL return(redis.call('set',KEYS[1],1,'nx','px',{})) 1 lock", 1 + 10 * taken);
             taken += usize::from(text(&mut client, &command).await == "OK");
@@ -126,7 +129,8 @@ async fn each_expiry_is_reported_once_and_before_its_key_returns_while_ranges_mo
 #[ignore = "deep tier"]
 async fn timers_cover_older_keys_survive_a_crash_and_end_with_their_keys() {
     let redis = Redis::single().await;
-    let (client, long) = (&mut redis.client(1).await, "k".repeat(5_000));
+    let client = &mut redis.client(1).await;
+    let long = "k".repeat(5_000);
     let mut names: Vec<_> = (0..600).map(|number| format!("old{number}")).chain([long]).collect();
     pipeline(client, &format!("{SET} Ex; SET unseen 1 EX 30; {SET} E; DEL unseen")).await;
     pipeline(client, &names.iter().map(|name| format!("SET {name} 1 EX 31")).collect::<Vec<_>>().join(";")).await;
@@ -134,7 +138,8 @@ async fn timers_cover_older_keys_survive_a_crash_and_end_with_their_keys() {
     pipeline(client, "PERSIST a; SET b 2; EXPIRE c 900; RENAME d e; SELECT 1; SETEX f 25 1; FLUSHDB").await;
     redis.cluster.node(NodeId(1)).restart().unwrap();
     redis.wait_serving().await;
-    let (subscriber, mut expired) = (&mut subscribe(&redis, 1).await, Vec::new());
+    let subscriber = &mut subscribe(&redis, 1).await;
+    let mut expired = Vec::new();
     names.push("e".to_owned());
     for _ in &names {
         expired.push(message(subscriber).await.replace("__keyevent@0__:expired ", ""));
@@ -149,7 +154,8 @@ async fn timers_cover_older_keys_survive_a_crash_and_end_with_their_keys() {
 #[ignore = "deep tier"]
 async fn the_rows_have_these_bytes_and_there_are_none_while_off() {
     let redis = Redis::single().await;
-    let (client, native) = (&mut redis.client(1).await, redis.native().await);
+    let client = &mut redis.client(1).await;
+    let native = redis.native().await;
     let mut watch = native
         .watch(drover_client::WatchQuery::new(Interval::new("", End::Key("\0\0y".into())).unwrap()))
         .await
@@ -160,7 +166,8 @@ async fn the_rows_have_these_bytes_and_there_are_none_while_off() {
         let events = watch.next().await.unwrap().events.into_iter();
         rows.extend(events.map(|event| (event.key.to_vec(), event.version.unwrap().value.to_vec())));
     }
-    let ((flags, epoch), at) = (rows[0].1.split_at(2), b"\0\0\x04\0\0\0\0\0");
+    let (flags, epoch) = rows[0].1.split_at(2);
+    let at = b"\0\0\x04\0\0\0\0\0";
     let id = 0xb997e0ecd5bd1692335093f2d904d8ef_u128.to_be_bytes();
     assert_eq!([&rows[0].0[..], flags, &rows[1].1], [&b"\0\0n"[..], b"\x08\x42", b"\x40\x03setk"]);
     assert_eq!(rows[2], ([&b"\0\0x"[..], epoch, b"k", &id].concat(), at.to_vec()));
@@ -178,7 +185,8 @@ async fn the_rows_have_these_bytes_and_there_are_none_while_off() {
 #[ignore = "deep tier"]
 async fn a_revert_restores_and_cancels_expiries() {
     let redis = Redis::single().await;
-    let (client, subscriber) = (&mut redis.client(1).await, &mut subscribe(&redis, 1).await);
+    let client = &mut redis.client(1).await;
+    let subscriber = &mut subscribe(&redis, 1).await;
     pipeline(client, &format!("{SET} Ex; SETEX restored 20 1")).await;
     let to = redis.native().await.now().await.unwrap();
     pipeline(client, "FLUSHALL; SETEX undone 15 1").await;
@@ -197,7 +205,8 @@ async fn the_setting_is_restored_and_dropped_with_database_0() {
         Cli::of(&redis.cluster).text(&format!("{verb} {} --timeout 60s", repository.display())).await;
     }
     target.wait_serving().await;
-    let (client, subscriber) = (&mut target.client(2).await, &mut subscribe(&target, 1).await);
+    let client = &mut target.client(2).await;
+    let subscriber = &mut subscribe(&target, 1).await;
     expect(client, subscriber, "SET a 1", "set a").await;
     assert_eq!(message(subscriber).await, "__keyevent@0__:expired restored");
 
@@ -208,7 +217,8 @@ async fn the_setting_is_restored_and_dropped_with_database_0() {
         wait_for_match!("a new database 0", TIMEOUT, text(&mut target.client(node).await, "EXISTS a").await,
             found if found == "0");
     }
-    let (client, subscriber) = (&mut target.client(2).await, &mut subscribe(&target, 1).await);
+    let client = &mut target.client(2).await;
+    let subscriber = &mut subscribe(&target, 1).await;
     expect(client, subscriber, "SET a 1", "").await;
     expect(client, subscriber, &format!("{SET} E$x; SET b 1"), "set b").await;
     let events = native.audit_events(1000).await.unwrap();

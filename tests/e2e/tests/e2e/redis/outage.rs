@@ -11,7 +11,8 @@ use super::{Redis, show, text, try_dial};
 
 /// Sends each pipeline on its own connection to node 1, and checks the first words of its replies.
 async fn expect(redis: &Redis, cases: &[(&str, &str)]) {
-    let (dialer, address) = (&redis.cluster.dialer(), &redis.address(1));
+    let dialer = &redis.cluster.dialer();
+    let address = &redis.address(1);
     let checks = cases.iter().map(|&(commands, expected)| async move {
         let mut client = eventually("the port", async || try_dial(dialer, address).await).await;
         let replies = match client.pipeline(commands.split(';').map(str::split_whitespace)).await {

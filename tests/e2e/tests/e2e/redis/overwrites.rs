@@ -61,8 +61,10 @@ async fn a_refused_set_fails_alone_in_its_pipeline() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pipeline_across_groups_overwrites_a_concurrent_set_in_one_commit_without_reading() {
     let redis = in_two_groups().await;
-    let (node, native) = (redis.cluster.node(NodeId(1)), redis.native().await);
-    let (client, other) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let node = redis.cluster.node(NodeId(1));
+    let native = redis.native().await;
+    let client = &mut redis.client(1).await;
+    let other = &mut redis.client(1).await;
     let plain = redis.cluster.client().await.unwrap();
     eventually("the node to use cluster version 0.8", async || {
         let txn = plain.begin();

@@ -14,8 +14,10 @@ use super::{Redis, dial, text};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
     let redis = Redis::start(Cluster::builder().nodes(3).data_groups(1)).await;
-    let (subscriber, publisher) = (&mut redis.client(1).await, &mut redis.client(2).await);
-    let (acknowledged, is_done) = (Cell::new(0), Cell::new(false));
+    let subscriber = &mut redis.client(1).await;
+    let publisher = &mut redis.client(2).await;
+    let acknowledged = Cell::new(0);
+    let is_done = Cell::new(false);
     let publish = async {
         while !is_done.get() {
             let receivers = text(publisher, &format!("PUBLISH c {}", acknowledged.get() + 1)).await;
@@ -33,7 +35,8 @@ async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
             let owed = acknowledged.get();
             let mut reply = text(subscriber, "UNSUBSCRIBE").await;
             while reply == format!("[message, c, {}]", number + 1) {
-                (number, reply) = (number + 1, next(subscriber).await);
+                number += 1;
+                reply = next(subscriber).await;
             }
             assert!(reply == "[unsubscribe, c, 0]" && number >= owed, "{reply} after {number} of {owed}");
         }
@@ -59,8 +62,10 @@ async fn a_subscriber_gets_exactly_the_messages_between_its_two_commands() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_arrives_even_if_its_commit_or_its_watch_takes_longer_than_its_row_lives() {
     let redis = Redis::single().await;
-    let (subscriber, publisher) = (&mut redis.client(1).await, &mut redis.client(1).await);
-    let (node, prompt) = (redis.cluster.node(NodeId(1)), &mut redis.client(1).await);
+    let subscriber = &mut redis.client(1).await;
+    let publisher = &mut redis.client(1).await;
+    let node = redis.cluster.node(NodeId(1));
+    let prompt = &mut redis.client(1).await;
     assert_eq!(text(subscriber, "SUBSCRIBE c").await, "[subscribe, c, 1]");
     node.arm(None, Place::ReadAdmitted.into()).unwrap();
     send(publisher, "EVAL redis.call('publish','c','late');redis.call('get','k') 0").await;
@@ -76,7 +81,8 @@ async fn a_subscriber_that_never_reads_is_disconnected_and_delays_no_other() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("limits.inflight_bytes", "16MiB")).await;
     let [stalled, reader, publisher] = &mut [redis.client(1).await, redis.client(1).await, redis.client(1).await];
     assert_eq!([text(stalled, "SUBSCRIBE c").await, text(reader, "SUBSCRIBE c").await], ["[subscribe, c, 1]"; 2]);
-    let (padding, mut sent) = ("x".repeat(200_000), 0);
+    let padding = "x".repeat(200_000);
+    let mut sent = 0;
     while text(publisher, &format!("PUBLISH c {sent}{padding}")).await == "2" {
         assert!(next(reader).await.starts_with(&format!("[message, c, {sent}x")));
         sent += 1;

@@ -22,7 +22,8 @@ async fn rows(redis: &Redis, name: &str) -> BTreeSet<(Bytes, Bytes)> {
 
 /// Repeats a read until its key has an index, whose log is the only row of 512 bytes.
 pub(super) async fn wait_index(redis: &Redis, read: &str) {
-    let (client, name) = (&mut redis.client(1).await, read.split(' ').nth(1).unwrap());
+    let client = &mut redis.client(1).await;
+    let name = read.split(' ').nth(1).unwrap();
     let has_log = async || {
         call(client, read).await;
         rows(redis, name).await.iter().skip(1).any(|(_, value)| value.len() == 512).then_some(()).ok_or("no index")
@@ -127,8 +128,10 @@ async fn an_index_into_a_list_with_gaps_reads_no_skipped_values() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_indexed_list_with_gaps_is_shown_restored_and_reverted() {
-    let (redis, target) = (Redis::single().await, Redis::single().await);
-    let (client, cli) = (&mut redis.client(1).await, Cli::of(&redis.cluster));
+    let redis = Redis::single().await;
+    let target = Redis::single().await;
+    let client = &mut redis.client(1).await;
+    let cli = Cli::of(&redis.cluster);
     fill(client, "RPUSH l", "", 1_500).await;
     pipeline(client, &format!("LREM l 1 {}; LINSERT l AFTER {} new", member(300), member(700))).await;
     wait_index(&redis, "LINDEX l 700").await;
@@ -137,7 +140,8 @@ async fn an_indexed_list_with_gaps_is_shown_restored_and_reverted() {
     let lines = values.iter().enumerate().map(|(index, value)| format!("{index}\t{}", show(value)));
     assert!(cli.text("objects show l --keyspace redis").await.lines().skip(1).eq(lines));
 
-    let (repository, to) = (redis.cluster.dir().join("backups"), redis.native().await.now().await.unwrap());
+    let repository = redis.cluster.dir().join("backups");
+    let to = redis.native().await.now().await.unwrap();
     for (redis, verb) in [(&redis, "backup create"), (&target, "restore")] {
         Cli::of(&redis.cluster).text(&format!("{verb} {} --timeout 60s", repository.display())).await;
     }
@@ -154,7 +158,8 @@ async fn an_indexed_list_with_gaps_is_shown_restored_and_reverted() {
 #[ignore = "deep tier"]
 async fn readers_rebuild_an_index_whose_root_a_recovery_has_lost() {
     let redis = Redis::start(layout([&[2], &[3], &[1]])).await;
-    let (churn, rank) = (redis.churn().await, format!("ZRANK z {}", member(400)));
+    let churn = redis.churn().await;
+    let rank = format!("ZRANK z {}", member(400));
     fill(&mut redis.client(1).await, "ZADD z", "1", 800).await;
     wait_index(&redis, &rank).await;
     let (root, _) = rows(&redis, "z").await.into_iter().skip_while(|row| row.1.len() != 512).nth(1).unwrap();

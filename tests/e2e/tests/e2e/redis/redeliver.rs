@@ -39,7 +39,8 @@ async fn wait_records(redis: &Redis, expected: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_element_returns_unless_its_client_confirms_it() {
     let redis = Redis::start(builder().nodes(1).with_tls()).await;
-    let (root, admin) = (redis.cluster.client().await.unwrap(), &mut redis.client(1).await);
+    let root = redis.cluster.client().await.unwrap();
+    let admin = &mut redis.client(1).await;
     let grants = [Grant::ReadIn("redis".into(), "jobs".into()), Grant::WriteIn("redis".into(), "jobs".into())];
     root.create_role("worker", &grants).await.unwrap();
     root.create_user("worker", &["worker"]).await.unwrap();
@@ -56,7 +57,8 @@ async fn an_element_returns_unless_its_client_confirms_it() {
     assert_eq!(text(admin, "LRANGE jobs 0 -1").await, "[c, d, e]");
 
     // A close with an unread reply does not. The return recreates the list, and wakes a blocked client.
-    let (mut worker, mut waiter) = (connect().await, connect().await);
+    let mut worker = connect().await;
+    let mut waiter = connect().await;
     send(&mut worker, "LMPOP 1 jobs RIGHT COUNT 9").await;
     wait_records(&redis, 3).await;
     send(&mut waiter, "BLPOP jobs 0").await;
@@ -95,7 +97,8 @@ async fn an_element_returns_unless_its_client_confirms_it() {
 async fn by_default_only_the_jobs_of_known_libraries_return() {
     let redis =
         Redis::start(Cluster::builder().nodes(2).data_groups(1).set_on(NodeId(2), "redis.redeliver", "none")).await;
-    let (admin, native) = (&mut redis.client(1).await, redis.native().await.keyspace("redis").await.unwrap());
+    let admin = &mut redis.client(1).await;
+    let native = redis.native().await.keyspace("redis").await.unwrap();
     let sidekiq = r#"{"class":"Mail","args":[],"jid":"b4a577edbccf1d805744efa9"}"#;
     let celery = r#"{"properties": {"correlation_id": "1", "delivery_tag": "1bfbc086-b020-40cb-af18-c22650d4b3ab"}}"#;
     assert_eq!(pipeline(admin, "RPUSH queue:a 1; LPOP queue:a").await, "1; 1");
@@ -123,7 +126,8 @@ async fn by_default_only_the_jobs_of_known_libraries_return() {
 #[ignore = "deep tier"]
 async fn by_default_a_job_returns_when_the_only_node_with_workers_dies() {
     let redis = Redis::start(Cluster::builder().data_groups(1)).await;
-    let (worker, other) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    let worker = &mut redis.client(1).await;
+    let other = &mut redis.client(2).await;
     text(other, "RPUSH rq:queue:default job").await;
     assert_eq!(text(worker, "BLPOP rq:queue:default 0").await, "[rq:queue:default, job]");
     redis.cluster.node(FIRST).kill().unwrap();
@@ -148,8 +152,10 @@ async fn an_unread_element_returns_if_its_client_closes_in_two_steps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_pop_returns_unless_it_is_confirmed() {
-    let (redis, large) = (forwarding::start(builder()).await, "v".repeat(200_000));
-    let (mut worker, other) = (make_busy(&redis, "jobs").await, &mut redis.client(2).await);
+    let redis = forwarding::start(builder()).await;
+    let large = "v".repeat(200_000);
+    let mut worker = make_busy(&redis, "jobs").await;
+    let other = &mut redis.client(2).await;
     text(other, &format!("RPUSH jobs a b c {large}")).await;
     let before = forwarded(&redis.cluster, 1, "ran").await;
     assert_eq!([text(&mut worker, "LPOP jobs 2").await, text(&mut worker, "LPOP jobs").await], ["[a, b]", "c"]);
@@ -163,8 +169,10 @@ async fn a_forwarded_pop_returns_unless_it_is_confirmed() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_node_without_the_setting_returns_a_pop_whose_node_died_before_the_reply() {
-    let (redis, point) = (forwarding::start(builder()).await, CrashPoint::Txn(TxnEntry::Commit, Moment::Answered));
-    let (mut worker, other) = (make_busy(&redis, "jobs").await, &mut redis.client(3).await);
+    let redis = forwarding::start(builder()).await;
+    let point = CrashPoint::Txn(TxnEntry::Commit, Moment::Answered);
+    let mut worker = make_busy(&redis, "jobs").await;
+    let other = &mut redis.client(3).await;
     // The first pop opens a segment, so that the second commits in one phase.
     assert_eq!(pipeline(&mut worker, "RPUSH jobs a b; LPOP jobs").await, "2; a");
     let executor = redis.cluster.node(NodeId(2));
@@ -180,7 +188,8 @@ async fn a_node_without_the_setting_returns_a_pop_whose_node_died_before_the_rep
 #[ignore = "deep tier"]
 async fn a_paused_node_loses_its_pops_once_and_then_keeps_new_ones() {
     let redis = Redis::start(Cluster::builder().data_groups(1).set("redis.redeliver", "jobs")).await;
-    let (worker, other) = (&mut redis.client(1).await, &mut redis.client(2).await);
+    let worker = &mut redis.client(1).await;
+    let other = &mut redis.client(2).await;
     assert_eq!(pipeline(worker, "RPUSH jobs a b; LPOP jobs").await, "2; a");
     redis.cluster.node(FIRST).stop().unwrap();
     wait_reply(other, "LRANGE jobs 0 -1", "[a, b]").await;
@@ -200,7 +209,8 @@ async fn a_paused_node_loses_its_pops_once_and_then_keeps_new_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pop_in_flight_outlasts_a_move_a_merge_and_a_revert_but_not_a_drop() {
     let redis = Redis::start(builder().nodes(1).data_groups(2)).await;
-    let (native, admin) = (redis.native().await, &mut redis.client(1).await);
+    let native = redis.native().await;
+    let admin = &mut redis.client(1).await;
     let pop = async || {
         let mut worker = redis.client(1).await;
         assert_eq!(text(&mut worker, "LPOP jobs").await, "a");
@@ -212,7 +222,8 @@ async fn a_pop_in_flight_outlasts_a_move_a_merge_and_a_revert_but_not_a_drop() {
     text(admin, "CLIENT KILL TYPE normal").await;
     wait_reply(admin, "LRANGE jobs 0 -1", "[a, b]").await;
 
-    let (to, _reverted) = (native.now().await.unwrap(), pop().await);
+    let to = native.now().await.unwrap();
+    let _reverted = pop().await;
     let times = format!("--to {to} --until {}", native.now().await.unwrap());
     Cli::of(&redis.cluster).json(&format!("revert --keyspace redis --yes --timeout 1m --all {times}")).await;
     text(admin, "CLIENT KILL TYPE normal").await;
@@ -233,7 +244,8 @@ async fn a_pop_in_flight_outlasts_a_move_a_merge_and_a_revert_but_not_a_drop() {
 #[ignore = "deep tier"]
 async fn a_pop_in_flight_returns_after_a_recovery_that_loses_the_index() {
     let redis = Redis::start(layout([&[1], &[2], &[1]]).set("redis.redeliver", "jobs")).await;
-    let (churn, worker) = (redis.churn().await, &mut redis.client(1).await);
+    let churn = redis.churn().await;
+    let worker = &mut redis.client(1).await;
     assert_eq!(churn.split(&head_key("a")).await.unwrap(), GroupId(3));
     churn.split(b"\0\0p").await.unwrap();
     churn.place(b"\0\0p", GroupId(2)).await.unwrap();

@@ -36,12 +36,17 @@ async fn write_each_type(client: &mut Client) {
 /// Hazard H76.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flush_is_undone_from_history_and_from_a_backup_while_a_client_writes() {
-    let (redis, directory) = (Redis::single().await, tempfile::tempdir().unwrap());
-    let (cli, native, client) = (Cli::of(&redis.cluster), redis.native().await, &mut redis.client(1).await);
-    let (worker, writer) = (&mut redis.client(1).await, &mut redis.client(1).await);
+    let redis = Redis::single().await;
+    let directory = tempfile::tempdir().unwrap();
+    let cli = Cli::of(&redis.cluster);
+    let native = redis.native().await;
+    let client = &mut redis.client(1).await;
+    let worker = &mut redis.client(1).await;
+    let writer = &mut redis.client(1).await;
     write_each_type(client).await;
     pipeline(client, &format!("SET busy -9; SET gone 1; RPUSH awaited job; SET {} 1", "k".repeat(5_000))).await;
-    let (before, to) = (pipeline(client, STATE).await, native.now().await.unwrap());
+    let before = pipeline(client, STATE).await;
+    let to = native.now().await.unwrap();
     let repository = format!("{} --timeout 1m", directory.path().display());
     cli.text(&format!("backup create {repository}")).await;
     for suffix in ["", "-1"] {
@@ -76,7 +81,9 @@ async fn a_flush_is_undone_from_history_and_from_a_backup_while_a_client_writes(
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_are_shown_by_type_and_only_a_revert_with_an_end_overwrites_them() {
     let redis = Redis::single().await;
-    let (cli, native, client) = (Cli::of(&redis.cluster), redis.native().await, &mut redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let native = redis.native().await;
+    let client = &mut redis.client(1).await;
     write_each_type(client).await;
     let run = async |line: &str| cli.text(&format!("{line} --keyspace redis")).await;
     assert_eq!(run("objects list --limit 2").await, "bits\tstring\tlength=10001\ndue\tzset\tlength=2\n");
@@ -104,14 +111,16 @@ async fn keys_are_shown_by_type_and_only_a_revert_with_an_end_overwrites_them() 
 async fn a_backlog_returns_whole_although_the_sweeper_visits_its_draft_and_the_node_restarts() {
     const JOBS: usize = 100_000;
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (native, client) = (redis.native().await, &mut redis.client(1).await);
+    let native = redis.native().await;
+    let client = &mut redis.client(1).await;
     let job = |number| member(number).repeat(171);
     for start in (0..JOBS).step_by(250) {
         call(client, &format!("RPUSH jobs {}", (start..start + 250).map(job).collect::<Vec<_>>().join(" "))).await;
     }
     let to = native.now().await.unwrap();
     text(client, "FLUSHALL").await;
-    let (keyspace, until) = ("redis".to_owned(), native.now().await.unwrap().raw());
+    let keyspace = "redis".to_owned();
+    let until = native.now().await.unwrap().raw();
     let request = RevertObjectsRequest { keyspace, to: to.raw(), until, ..Default::default() };
     assert_eq!(native.revert_objects(&request).await.unwrap().objects, []);
     assert_eq!(pipeline(client, "SET a 1; FLUSHALL; DBSIZE").await, "OK; OK; 0");

@@ -22,7 +22,8 @@ async fn a_loaded_script_runs_atomically_on_every_node_until_it_is_flushed() {
     // The key is undeclared, so only validation keeps the runs apart.
     let run = format!("EVALSHA {name} 0");
     let count = async |node| {
-        let (mut client, mut seen) = (redis.client(node).await, Vec::<u32>::new());
+        let mut client = redis.client(node).await;
+        let mut seen = Vec::<u32>::new();
         while seen.len() < 10 {
             match client.call(run.split(' ')).await {
                 Ok(reply) => seen.push(show(&reply).parse().unwrap_or_else(|_| panic!("{reply:?}"))),
@@ -51,7 +52,8 @@ async fn a_loaded_script_runs_atomically_on_every_node_until_it_is_flushed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_keeps_its_writes_after_its_own_error_but_not_after_a_limit() {
     let redis = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("lua.time_limit_ms", "1s")).await;
-    let (mut client, mut other) = (redis.client(1).await, redis.client(1).await);
+    let mut client = redis.client(1).await;
+    let mut other = redis.client(1).await;
     assert!(eval(&mut client, "redis.call('set', 'k', 1) redis.call('lpop', 'k')").await.starts_with("WRONGTYPE"));
     for (body, why) in [
         // On a busy machine, the limit on elapsed time comes before that on CPU time.
@@ -71,7 +73,8 @@ async fn a_script_keeps_its_writes_after_its_own_error_but_not_after_a_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_need_their_role_and_the_grants_of_each_command() {
     let redis = Redis::start(Cluster::builder().nodes(1).with_tls()).await;
-    let (cli, mut client) = (Cli::of(&redis.cluster), redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let mut client = redis.client(1).await;
     cli.text("role create jobs --keyspace redis --read jobs: --write jobs:").await;
     cli.text("user create worker --role jobs").await;
     let token = cli.run("token create worker").await.out;

@@ -31,10 +31,12 @@ async fn long_jobs_with_one_score_and_a_common_prefix_leave_in_order() {
 }
 
 async fn trim_to_half(redis: &Redis, count: usize, step: usize) {
-    let (client, half) = (&mut redis.client(1).await, count / 2);
+    let client = &mut redis.client(1).await;
+    let half = count / 2;
     let script = "for n = ARGV[1], ARGV[2] do redis.call('RPUSH', 'l', n) redis.call('XADD', 'x', n, 'f', 'v') end";
     for first in (1..=count).step_by(step) {
-        let (from, to) = (first.to_string(), (first + step - 1).to_string());
+        let from = first.to_string();
+        let to = (first + step - 1).to_string();
         assert_eq!(show(&client.call(["EVAL", script, "0", &from, &to]).await.unwrap()), "nil");
     }
     let trims = format!("LTRIM l 10 {}; XTRIM x MAXLEN {half}", half + 9);

@@ -11,7 +11,8 @@ use crate::watch_service::metric;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_sort_runs_again_if_a_key_of_its_patterns_changes() {
     let redis = forwarding::start(Cluster::builder().set("limits.default_deadline_ms", "60s")).await;
-    let (mut other, leader) = (redis.client(3).await, redis.cluster.node(NodeId(2)));
+    let mut other = redis.client(3).await;
+    let leader = redis.cluster.node(NodeId(2));
     pipeline(&mut other, "RPUSH ids 1 2; MSET weight2 2 name1 a name2 b").await;
     for (change, expected) in [("SET weight1 3", "[b, a]"), ("SET name1 c", "[b, c]")] {
         let mut client = forwarding::make_busy(&redis, "result").await;
@@ -27,7 +28,8 @@ async fn a_forwarded_sort_runs_again_if_a_key_of_its_patterns_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fields_of_many_large_hashes_take_few_requests() {
-    let (redis, body) = (Redis::single().await, "v".repeat(4096));
+    let redis = Redis::single().await;
+    let body = "v".repeat(4096);
     let client = &mut redis.client(1).await;
     let jobs: Vec<_> = (0..600).map(|id| format!("HSET job:{id} body {body} at -{id}; SADD jobs {id}")).collect();
     pipeline(client, &jobs.join(";")).await;

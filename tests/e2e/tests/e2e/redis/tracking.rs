@@ -87,7 +87,8 @@ async fn transcript([near, far]: [String; 2], options: &str, redirects: bool) ->
     let [client, writer, target] = &mut [connect(&near).await, connect(&far).await, connect(&far).await];
     let (hello, redirect) = if redirects { (2, listen(target).await) } else { (3, String::new()) };
     assert_eq!(last(client, &format!("FLUSHALL; HELLO {hello}; CLIENT TRACKING ON {options} {redirect}")).await, "OK");
-    let (mut lines, target_id) = (Vec::new(), format!("Integer({})", text(client, "CLIENT GETREDIR").await));
+    let mut lines = Vec::new();
+    let target_id = format!("Integer({})", text(client, "CLIENT GETREDIR").await);
     for line in SCENARIO.lines().map(str::trim) {
         let mut messages = Vec::new();
         let sender = if line.starts_with('>') { &mut *writer } else { &mut *client };
@@ -115,7 +116,8 @@ async fn transcript([near, far]: [String; 2], options: &str, redirects: bool) ->
 async fn every_mode_invalidates_the_same_keys_as_valkey() {
     let redis = Redis::start(Cluster::builder().nodes(2).data_groups(1)).await;
     let valkey = ReferenceValkey::start(&[]).await.unwrap();
-    let (ours, theirs) = (&mut redis.client(1).await, &mut Client::connect(valkey.address()).await.unwrap());
+    let ours = &mut redis.client(1).await;
+    let theirs = &mut Client::connect(valkey.address()).await.unwrap();
     for options in OPTIONS {
         let lines =
             format!("CLIENT TRACKING {options}; CLIENT GETREDIR; CLIENT CACHING yes; CLIENT TRACKINGINFO; PING");
@@ -134,7 +136,8 @@ async fn every_mode_invalidates_the_same_keys_as_valkey() {
 #[ignore = "deep tier"]
 async fn expiries_flushes_reverts_and_drops_invalidate_and_own_writes_do_so_at_once() {
     let redis = Redis::single().await;
-    let (cli, writer) = (Cli::of(&redis.cluster), &mut redis.client(1).await);
+    let cli = Cli::of(&redis.cluster);
+    let writer = &mut redis.client(1).await;
     pipeline(writer, "SELECT 1; SET a 1; SET unread 1 PX 3000; SELECT 0; SET read 1 PX 3000").await;
     let [client, broadcast] = &mut [tracker(&redis, 1, "").await, tracker(&redis, 1, "BCAST PREFIX un").await];
     assert_eq!(text(client, "EVAL return(redis.call('GET','read')) 0").await, "1");
@@ -143,7 +146,8 @@ async fn expiries_flushes_reverts_and_drops_invalidate_and_own_writes_do_so_at_o
     assert_eq!([next(broadcast).await, next(broadcast).await], ["[invalidate, [unseen]]"; 2]);
     assert_eq!(text(writer, "EXISTS read unseen").await, "0");
 
-    let (long, mut messages) = ("un".repeat(3_000), Vec::new());
+    let long = "un".repeat(3_000);
+    let mut messages = Vec::new();
     run(client, &format!("MGET k {long}; PING; SET k 1; PING"), &mut messages).await;
     assert_eq!(messages, ["[invalidate, [k]]"]);
     send(client, "BLPOP jobs 0").await;
@@ -204,7 +208,8 @@ async fn no_cache_stays_stale_while_reads_race_with_writes_moves_and_leader_chan
     for round in (1..).take_while(|round| *round < 300 || churn.moves() < 4) {
         let write = async {
             if round % 25 == 0 {
-                let (group, node) = (GroupId(round as u64 / 25 % 3 + 1), NodeId(round as u64 / 75 % 3 + 1));
+                let group = GroupId(round as u64 / 25 % 3 + 1);
+                let node = NodeId(round as u64 / 75 % 3 + 1);
                 redis.cluster.lead(group, node, TIMEOUT).await.unwrap();
             }
             assert_eq!(last(writer, "INCR k; PING; INCR k").await, (2 * round).to_string());

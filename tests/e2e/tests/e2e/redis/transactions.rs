@@ -46,7 +46,8 @@ async fn a_failed_command_keeps_the_others_but_a_refused_one_discards_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_sees_every_change_and_nothing_else() {
     let redis = Redis::single().await;
-    let (mut watcher, mut other) = (redis.client(1).await, redis.client(1).await);
+    let mut watcher = redis.client(1).await;
+    let mut other = redis.client(1).await;
     let large = format!("HSET k large {} f 1", "v".repeat(4096));
     for (before, between, is_change) in [
         ("SET k 1", "SET k 1", true),
@@ -79,7 +80,8 @@ async fn watch_sees_every_change_and_nothing_else() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watch_sees_a_write_in_the_same_batch() {
     let redis = Redis::single().await;
-    let (mut one, mut two) = (redis.client(1).await, redis.client(1).await);
+    let mut one = redis.client(1).await;
+    let mut two = redis.client(1).await;
     let _first = hold(&redis, UNSENT, "INCR hot").await;
     for client in [&mut one, &mut two] {
         pipeline(client, "WATCH k; MULTI; INCR hot; INCR k; DEL k").await;
@@ -111,12 +113,14 @@ async fn a_write_in_flight_is_either_read_after_watch_or_seen_by_it() {
 #[ignore = "deep tier"]
 async fn optimistic_updates_across_groups_lose_nothing() {
     let redis = Redis::single().await;
-    let (churn, groups) = (redis.churn().await, redis.cluster.data_groups());
+    let churn = redis.churn().await;
+    let groups = redis.cluster.data_groups();
     let owner = churn.split(&head_key("z")).await.unwrap();
     churn.place(&head_key("z"), groups.into_iter().find(|group| *group != owner).unwrap()).await.unwrap();
     assert_eq!(text(&mut redis.client(1).await, "SET a 0").await, "OK");
     let update = async |_| {
-        let (mut client, mut done) = (redis.client(1).await, 0);
+        let mut client = redis.client(1).await;
+        let mut done = 0;
         while done < 5 {
             assert_eq!(text(&mut client, "WATCH a").await, "OK");
             let next = text(&mut client, "GET a").await.parse::<u32>().unwrap() + 1;

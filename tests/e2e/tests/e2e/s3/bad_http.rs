@@ -265,7 +265,8 @@ async fn a_download_that_loses_a_chunk_breaks_its_connection() {
 #[ignore = "deep tier"]
 async fn a_chunk_may_exceed_the_memory_budget_and_stalled_clients_lose_their_share() {
     let builder = Cluster::builder().set("server.slow_client_timeout_ms", 2000).set("limits.inflight_bytes", "32MiB");
-    let ((s3, client), data) = (start(builder).await, content(1, 40 << 20));
+    let (s3, client) = start(builder).await;
+    let data = content(1, 40 << 20);
     let body = [b"2800000\r\n", &data[..], b"\r\n0\r\n\r\n"].concat();
     client.ok("PUT", "/box/large", &[STREAMING, (DECODED, "41943040")], body).await;
     assert!(client.get("/box/large").await.body == data);
@@ -288,7 +289,8 @@ async fn a_chunk_may_exceed_the_memory_budget_and_stalled_clients_lose_their_sha
 #[tokio::test(flavor = "multi_thread")]
 async fn many_downloads_take_turns_and_an_oversized_upload_fails_at_its_first_excess_part() {
     let builder = Cluster::builder().set("s3.max_object_bytes", "3MiB").set("limits.inflight_bytes", "32MiB");
-    let ((_s3, client), data) = (start(builder).await, content(1, 2 << 20));
+    let (_s3, client) = start(builder).await;
+    let data = content(1, 2 << 20);
     client.put("/box/k", &data).await;
     let upload = client.start_upload("/box/large", &[]).await;
     let [first, second] = [1, 2].map(|number| format!("{upload}&partNumber={number}"));

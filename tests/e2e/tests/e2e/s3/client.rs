@@ -99,7 +99,8 @@ impl Reply {
 
     /// The escaped content of each XML element called `name`.
     pub fn all(&self, name: &str) -> Vec<&str> {
-        let (open, close) = (format!("<{name}>"), format!("</{name}>"));
+        let open = format!("<{name}>");
+        let close = format!("</{name}>");
         self.text().split(&open).skip(1).map(|rest| rest.split_once(&close).unwrap().0).collect()
     }
 

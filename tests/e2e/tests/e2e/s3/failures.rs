@@ -36,7 +36,9 @@ async fn start_put(s3: &S3, path: &str, data: &[u8]) -> TcpStream {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_resend_of_the_same_write_succeeds_again() {
     let s3 = S3::single().await;
-    let (client, native, data) = (open(&s3).await, s3.native().await, content(1, 4096));
+    let client = open(&s3).await;
+    let native = s3.native().await;
+    let data = content(1, 4096);
     let ids = ["a".repeat(36), "b".repeat(36), "1".into()];
     let [id, other_id, short_id] = ids.each_ref().map(|id| ("amz-sdk-invocation-id", id.as_str()));
     let [first, second] = ["attempt=1; max=3", "attempt=2; max=3"].map(|text| ("amz-sdk-request", text));
@@ -67,7 +69,8 @@ async fn only_a_resend_of_the_same_write_succeeds_again() {
 #[ignore = "deep tier"]
 async fn a_slow_copy_sends_white_space_and_then_its_result_or_an_error() {
     let s3 = S3::start(layout([&[1], &[2], &[1]])).await;
-    let (client, data) = (open(&s3).await, content(1, CHUNK + 1));
+    let client = open(&s3).await;
+    let data = content(1, CHUNK + 1);
     move_away(&s3, b"\0\0d", b"\0\0e").await;
     client.put("/box/source", &data).await;
     let part = client.start_upload("/box/parts", &[]).await + "&partNumber=1";
@@ -111,7 +114,8 @@ async fn a_full_disk_refuses_puts_until_deletes_have_freed_it_as_root() {
     let disk = SmallDisk::mount(s3.cluster.node(NodeId(1)).data_dir(), 256);
     s3.cluster.start_all(TIMEOUT).await.unwrap();
     s3.wait_serving().await;
-    let (client, data) = (open(&s3).await, content(1, 2 * CHUNK));
+    let client = open(&s3).await;
+    let data = content(1, 2 * CHUNK);
     client.put("/box/big", content(2, 96 * CHUNK)).await;
     client.put("/box/source", &data).await;
     let (url, parts) = upload(&client, "/box/open", &data).await;
@@ -158,7 +162,9 @@ async fn a_full_disk_refuses_puts_until_deletes_have_freed_it_as_root() {
 #[ignore = "deep tier"]
 async fn after_a_recovery_an_object_is_whole_or_fails_and_the_sweeper_spares_it() {
     let s3 = S3::start(layout([&[1], &[2, 3, 4], &[1]])).await;
-    let (client, cluster, data) = (open(&s3).await, &s3.cluster, content(1, 2 * CHUNK));
+    let client = open(&s3).await;
+    let cluster = &s3.cluster;
+    let data = content(1, 2 * CHUNK);
     let torn = client.start_upload("/box/torn", &[]).await;
     let area = u128::from_str_radix(&torn[torn.len() - 32..], 16).unwrap();
     let [start, end] = [area, area + 1].map(|area| [&b"\0\0d"[..], &area.to_be_bytes()].concat());

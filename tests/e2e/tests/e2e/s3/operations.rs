@@ -66,7 +66,8 @@ async fn take_a_lock(client: &Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_response_gives_an_object_the_time_of_its_header() {
     let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1)).await;
-    let (client, copy) = (&s3.client(1), [(SOURCE, "box/source")]);
+    let client = &s3.client(1);
+    let copy = [(SOURCE, "box/source")];
     client.put("/box", "").await;
     client.put("/box/source", "v").await;
     let copied = client.ok("PUT", "/box/copy", &copy, "").await;
@@ -79,7 +80,8 @@ async fn every_response_gives_an_object_the_time_of_its_header() {
     let upload = client.start_upload("/box/parts", &[]).await;
     let part = client.ok("PUT", &format!("{upload}&partNumber=1"), &copy, "").await;
     assert_eq!(client.get(&upload).await.all("LastModified"), part.all("LastModified"));
-    let (uploads, buckets) = (client.get("/box?uploads").await, client.get("/").await);
+    let uploads = client.get("/box?uploads").await;
+    let buckets = client.get("/").await;
     for time in [part.all("LastModified"), uploads.all("Initiated"), buckets.all("CreationDate")] {
         assert!(time[0].ends_with(".000Z"), "{time:?}");
     }
@@ -93,7 +95,8 @@ async fn read_and_copy(client: &Client) {
         ["etag", "content-length", "cache-control", "x-amz-meta-owner"].map(|name| head.header(name)),
         ["\"25f9e794323b453885f5181f1b624d0b\"", "9", "a, b", "é"]
     );
-    let (past, now) = ("Sat, 29 Oct 1994 19:43:31 GMT", head.header("last-modified"));
+    let past = "Sat, 29 Oct 1994 19:43:31 GMT";
+    let now = head.header("last-modified");
     for (headers, status, text) in [
         (&[("range", "bytes=1-2")][..], 206, "23"),
         (&[("range", "bytes=-2")], 206, "89"),
@@ -136,7 +139,8 @@ async fn read_and_copy(client: &Client) {
 
 async fn upload_in_parts(client: &Client) {
     let kind = [("x-amz-checksum-algorithm", "CRC32C"), ("x-amz-checksum-type", "FULL_OBJECT")];
-    let (upload, data) = (client.start_upload("/state/big", &kind).await, content(1, (5 << 20) + 100));
+    let upload = client.start_upload("/state/big", &kind).await;
+    let data = content(1, (5 << 20) + 100);
     let whole = client.ok("PUT", "/state/whole", &kind[..1], &data).await;
     let first = client.put(&format!("{upload}&partNumber=1"), &data[..5 << 20]).await;
     let second = client.put(&format!("{upload}&partNumber=2"), &data[5 << 20..]).await;
@@ -146,7 +150,8 @@ async fn upload_in_parts(client: &Client) {
     assert_eq!(client.get(&upload).await.all("Size"), ["5242880", "100"]);
     assert_eq!(client.get("/state?uploads").await.all("Key"), ["big"]);
 
-    let (parts, crc) = (completion(&[first, second]), "x-amz-checksum-crc32c");
+    let parts = completion(&[first, second]);
+    let crc = "x-amz-checksum-crc32c";
     for (wrong, code) in [((crc, "AAAAAA=="), "BadDigest"), (("x-amz-mp-object-size", "1"), "InvalidRequest")] {
         assert_eq!(client.send("POST", &upload, &[wrong], &parts).await.code(), code);
     }

@@ -48,7 +48,9 @@ async fn credentials(s3: &S3) -> Vec<(&'static str, String)> {
 /// of every group dies after the first write of one round, and returns during the last.
 async fn run(builder: ClusterBuilder, id: &str, nodes: &[u64], split: &str) {
     let s3 = S3::start(builder.data_groups(2)).await;
-    let (cluster, dir, credentials) = (&s3.cluster, s3.cluster.dir(), credentials(&s3).await);
+    let cluster = &s3.cluster;
+    let dir = s3.cluster.dir();
+    let credentials = credentials(&s3).await;
     s3.client(1).put("/work", "").await;
     let scheme = if credentials.is_empty() { "http" } else { "https" };
     let endpoint = format!("{scheme}://127.0.0.1:{}", balancer::start(&s3, 0, nodes).await);
@@ -155,7 +157,8 @@ fn a_page_in_chromium_uses_links_only_with_a_cors_rule_as_root() {
 fn nodes_fetch_is_not_taken_for_a_browser_as_root() {
     confined(async {
         let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).aws()).await;
-        let (address, aws) = (s3.address(1), Aws::of(s3.cluster));
+        let address = s3.address(1);
+        let aws = Aws::of(s3.cluster);
         aws.wait_serving().await;
         let mut node = program("playwright");
         node.arg(script("s3/fetch.cjs")).args([address, aws.address(1)]);
@@ -179,7 +182,8 @@ fn rclone_synchronizes_and_moves_files_as_root() {
 #[ignore = "deep tier"]
 fn random_requests_get_minios_replies_as_root() {
     confined(async {
-        let (minio, s3) = (Minio::start(), S3::start(Cluster::builder().data_groups(2)).await);
+        let minio = Minio::start();
+        let s3 = S3::start(Cluster::builder().data_groups(2)).await;
         s3.client(1).put(&format!("/{}", drover_minio::BUCKET), "").await;
         let churn = s3.churn().await.start_paced(&[AMONG_CHUNKS, b"main/d/2"], REST);
         let mut script = python("boto3-s3", "differential", minio.endpoint());

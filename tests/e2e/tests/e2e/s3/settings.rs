@@ -82,7 +82,8 @@ async fn settings_are_validated_apply_to_pages_and_go_with_their_bucket() {
 }
 
 async fn only_a_rule_gives_cors_headers(s3: &S3) {
-    let (anonymous, own) = (Client::new(s3.cluster.certs().dialer(None), &s3.address(1)), "https://a.app.test");
+    let anonymous = Client::new(s3.cluster.certs().dialer(None), &s3.address(1));
+    let own = "https://a.app.test";
     let has_cors = |reply: &Reply| reply.headers.keys().any(|name| name.as_str().starts_with("access-control-"));
     for (url, origin, method, names, allowed) in [
         ("/box/k?uploadId=1", own, "PUT", "x-amz-acl, x-amz-date", own),

@@ -58,7 +58,8 @@ pub(super) async fn assert_verified(client: &Client, url: &str, data: &[u8]) {
 
 /// Returns the upload's URL and the body that completes it.
 pub(super) async fn upload(client: &Client, path: &str, data: &[u8]) -> (String, String) {
-    let (url, mut parts) = (client.start_upload(path, &[]).await, Vec::new());
+    let url = client.start_upload(path, &[]).await;
+    let mut parts = Vec::new();
     for (number, part) in (1..).zip(data.chunks((5 << 20) + 1)) {
         parts.push(client.put(&format!("{url}&partNumber={number}"), part).await);
     }
@@ -76,7 +77,9 @@ async fn revert(s3: &S3, options: &str) -> Vec<String> {
 #[ignore = "deep tier"]
 async fn races_across_nodes_have_one_winner_and_leave_no_chunks() {
     let s3 = S3::start(Cluster::builder().nodes(3).data_groups(2)).await;
-    let (client, clients, churn) = (open(&s3).await, [1, 2, 3].map(|node| s3.client(node)), s3.churn().await);
+    let client = open(&s3).await;
+    let clients = [1, 2, 3].map(|node| s3.client(node));
+    let churn = s3.churn().await;
     let home = churn.split(b"a").await.unwrap();
     churn.place(b"a", *churn.groups.iter().find(|group| **group != home).unwrap()).await.unwrap();
     for bytes in [4096, 4096, 100_000, CHUNK + 1] {
@@ -97,7 +100,8 @@ async fn races_across_nodes_have_one_winner_and_leave_no_chunks() {
         client.ok("DELETE", "/box/lock", &[], "").await;
     }
     for delay_ms in [0, 300, 900, 1000, 1100, 1500] {
-        let (bucket, key) = (format!("/box{delay_ms}"), format!("/box{delay_ms}/key"));
+        let bucket = format!("/box{delay_ms}");
+        let key = format!("/box{delay_ms}/key");
         client.put(&bucket, "").await;
         // This also gives node 2 a lease.
         upload(&clients[1], &key, b"part").await;
@@ -121,7 +125,9 @@ async fn races_across_nodes_have_one_winner_and_leave_no_chunks() {
 #[ignore = "deep tier"]
 async fn an_object_in_two_groups_survives_a_move_a_merge_and_a_restore() {
     let (source, target) = tokio::join!(S3::single(), S3::single());
-    let (client, churn, data) = (open(&source).await, source.churn().await, content(1, 6 * CHUNK + 7));
+    let client = open(&source).await;
+    let churn = source.churn().await;
+    let data = content(1, 6 * CHUNK + 7);
     client.put("/box/big", &data).await;
     let keys = chunk_keys(&source).await;
     for key in [&keys[2], &keys[4]] {
@@ -156,7 +162,8 @@ async fn an_object_in_two_groups_survives_a_move_a_merge_and_a_restore() {
 #[ignore = "deep tier"]
 async fn a_download_outlasts_the_sweep_but_breaks_once_the_space_has_come_back() {
     let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).set("storage.gc_retention_ms", "30s")).await;
-    let (client, data) = (open(&s3).await, content(1, 96 << 20));
+    let client = open(&s3).await;
+    let data = content(1, 96 << 20);
     client.put("/box/big", &data).await;
     client.put("/box/kept", vec![0; 32 << 20]).await;
     let store = s3.cluster.node(NodeId(1)).data_dir().join("groups/2/store-1");
@@ -171,7 +178,9 @@ async fn a_download_outlasts_the_sweep_but_breaks_once_the_space_has_come_back()
     };
     wait_tables(48 << 20..u64::MAX).await;
     let start = async |url| client.open("GET", url, &[], b"").await.unwrap().into_body();
-    let (prompt, slow, kept) = (start("/box/big").await, start("/box/big").await, start("/box/kept").await);
+    let prompt = start("/box/big").await;
+    let slow = start("/box/big").await;
+    let kept = start("/box/kept").await;
     client.ok("DELETE", "/box/big", &[], "").await;
     wait_chunks(&s3, 64).await;
     assert!(prompt.collect().await.unwrap().to_bytes() == data);
@@ -183,7 +192,8 @@ async fn a_download_outlasts_the_sweep_but_breaks_once_the_space_has_come_back()
 #[tokio::test(flavor = "multi_thread")]
 async fn over_a_quota_deletes_and_aborts_free_the_space() {
     let s3 = S3::single().await;
-    let (client, data) = (open(&s3).await, content(1, CHUNK + 1));
+    let client = open(&s3).await;
+    let data = content(1, CHUNK + 1);
     client.put("/box/big", &data).await;
     let (url, _) = upload(&client, "/box/open", &data).await;
     s3.cluster.client().await.unwrap().set_keyspace_quota("s3", Some(100_000), "test").await.unwrap();
@@ -203,7 +213,9 @@ async fn over_a_quota_deletes_and_aborts_free_the_space() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_folders_user_reaches_its_own_objects_and_no_chunk() {
     let s3 = S3::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
-    let (client, root, data) = (open(&s3).await, s3.cluster.client().await.unwrap(), content(1, CHUNK + 1));
+    let client = open(&s3).await;
+    let root = s3.cluster.client().await.unwrap();
+    let data = content(1, CHUNK + 1);
     let grants =
         ["box/team/", "\0"].map(|prefix| [Grant::ReadIn, Grant::WriteIn].map(|it| it("s3".into(), prefix.into())));
     root.create_role("team", grants.as_flattened()).await.unwrap();
@@ -240,8 +252,11 @@ async fn a_folders_user_reaches_its_own_objects_and_no_chunk() {
 #[ignore = "deep tier"]
 async fn a_revert_copies_swept_objects_from_the_history_or_from_a_backup() {
     let s3 = S3::single().await;
-    let (client, native, cli) = (open(&s3).await, s3.native().await, Cli::of(&s3.cluster));
-    let (large, medium) = (content(1, 18 << 20), content(2, CHUNK + 1));
+    let client = open(&s3).await;
+    let native = s3.native().await;
+    let cli = Cli::of(&s3.cluster);
+    let large = content(1, 18 << 20);
+    let medium = content(2, CHUNK + 1);
     let (url, parts) = upload(&client, "/box/large", &large).await;
     client.ok("POST", &url, &[], parts).await;
     let etag = client.ok("HEAD", "/box/large", &[], "").await.etag().to_owned();
@@ -290,7 +305,9 @@ async fn a_revert_copies_swept_objects_from_the_history_or_from_a_backup() {
 #[ignore = "deep tier"]
 async fn listings_and_a_buckets_deletion_get_past_100_000_objects_or_tombstones() {
     let s3 = S3::single().await;
-    let (client, native, cli) = (open(&s3).await, s3.native().await, Cli::of(&s3.cluster));
+    let client = open(&s3).await;
+    let native = s3.native().await;
+    let cli = Cli::of(&s3.cluster);
     for url in ["/box/a", "/box/z"] {
         client.put(url, "x").await;
     }
@@ -324,7 +341,9 @@ async fn the_lowest_limits_that_a_node_accepts_serve_large_objects_and_the_longe
     let builder = Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 100).set("txn.max_reads", 100);
     let builder = builder.set("limits.key_bytes", "3KiB").set("limits.value_bytes", "512KiB");
     let s3 = S3::start(builder.set("limits.batch_bytes", "1MiB").set("limits.inflight_bytes", "4MiB")).await;
-    let (client, data, path) = (open(&s3).await, content(1, 12 * CHUNK), format!("/box/{}", "%00".repeat(1024)));
+    let client = open(&s3).await;
+    let data = content(1, 12 * CHUNK);
+    let path = format!("/box/{}", "%00".repeat(1024));
     let (url, parts) = upload(&client, &path, &data).await;
     client.ok("POST", &url, &[], parts).await;
     assert_eq!(client.ok("PUT", "/box/copy", &[("x-amz-copy-source", &path)], "").await.all("Message"), [""; 0]);

@@ -57,8 +57,11 @@ async fn many_copies_of_unaligned_ranges_end_with_the_right_data() {
     let data = content(1, 3 * CHUNK);
     client.put("/box/source", &data).await;
     let copies = (0..16).map(async |index| {
-        let (path, first, last) = (format!("/box/{index}"), 1000 * index, 2 * CHUNK + 2000 * index - 1);
-        let (upload, range) = (client.start_upload(&path, &[]).await, format!("bytes={first}-{last}"));
+        let path = format!("/box/{index}");
+        let first = 1000 * index;
+        let last = 2 * CHUNK + 2000 * index - 1;
+        let upload = client.start_upload(&path, &[]).await;
+        let range = format!("bytes={first}-{last}");
         let headers = [("x-amz-copy-source", "box/source"), ("x-amz-copy-source-range", range.as_str())];
         let mut part = client.ok("PUT", &format!("{upload}&partNumber=1"), &headers, "").await;
         let etag = part.all("ETag")[0].parse().unwrap();
@@ -87,7 +90,8 @@ async fn beside_a_state_file(client: &Client, transfer: impl AsyncFn()) {
 #[ignore = "deep tier"]
 async fn a_hundred_slow_downloads_or_uploads_all_succeed_beside_a_state_file() {
     const TICK: Duration = Duration::from_millis(100);
-    let ((s3, client), data) = (start(Cluster::builder()).await, content(1, LARGE));
+    let (s3, client) = start(Cluster::builder()).await;
+    let data = content(1, LARGE);
     client.put("/box/large", &data).await;
     let download = async || {
         let mut socket = send_head(&s3, "GET /box/large", "A: b").await;

@@ -59,7 +59,8 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
         node.add_flags(&["--join", &cluster.endpoints().join(",")]);
         node.start().unwrap();
     }
-    let (cli, plain) = (Cli::of(&cluster), Cli::plaintext(&cluster));
+    let cli = Cli::of(&cluster);
+    let plain = Cli::plaintext(&cluster);
     shows(&plain, "init", 4, "requires TLS").await;
     shows(&cli, "init", 0, "cluster").await;
     cluster.wait_ready(TIMEOUT).await.unwrap();
@@ -78,7 +79,8 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
     let probe = Endpoint::from_shared(format!("http://{}", node.grpc_address())).unwrap().connect_lazy();
     HealthClient::new(probe).check(HealthCheckRequest::default()).await.unwrap();
 
-    let (authority, now) = (cluster.certs().authority(), std::time::SystemTime::now());
+    let authority = cluster.certs().authority();
+    let now = std::time::SystemTime::now();
     authority.issue(&Holder::user("ada").unwrap(), Validity::new(now - 2 * DAY, now - DAY), Existing::Refuse).unwrap();
     shows(&cli, "put k w --user ada", 4, "expired at").await;
     node.wait_log("the client's certificate expired", TIMEOUT).await.unwrap();
@@ -93,7 +95,8 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
     shows(&cli, &format!("get k --endpoints {by_name}"), 4, "not valid for the host name localhost").await;
 
     let stranger = cluster.prepare_node().unwrap();
-    let (node, stranger) = (cluster.node(NodeId(1)), cluster.node(stranger));
+    let node = cluster.node(NodeId(1));
+    let stranger = cluster.node(stranger);
     stranger.add_flags(&["--join", &node.grpc_address(), "--certs-dir", other.dir().to_str().unwrap()]);
     let name = |host| other.authority().issue(&Holder::node(&[host]).unwrap(), valid_for(DAY), Existing::Replace);
     name("db.invalid").unwrap();
@@ -112,8 +115,10 @@ async fn nodes_found_and_join_over_tls_and_name_the_cause_of_a_refusal() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_explicit_flag_turns_tls_off() {
     let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
-    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
-    let (certs, address) = (Certs::create(cluster.dir().join("certs")), node.grpc_address());
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
+    let certs = Certs::create(cluster.dir().join("certs"));
+    let address = node.grpc_address();
     let dir = certs.dir().to_str().unwrap();
     // Each is refused before a port opens. The `install` tests start such nodes on a private network.
     let refused: [(&[&str], _); 4] = [

@@ -12,7 +12,8 @@ use crate::port::with_all_ports;
 #[tokio::test(flavor = "multi_thread")]
 async fn check_and_health_warn_of_a_ports_name_and_their_advice_makes_it_usable() {
     let cluster = with_all_ports(Cluster::builder().nodes(1).with_tls()).prepare_without_ids().unwrap();
-    let (node, cli) = (cluster.node(NodeId(1)), Cli::of(&cluster));
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
     let holder = drover_ca::Holder::node(&["127.0.0.1"]).unwrap();
     cluster.certs().authority().issue(&holder, drover_ca::valid_for(super::DAY), drover_ca::Existing::Replace).unwrap();
     let etcd = node.etcd_address().replace("127.0.0.1", "localhost");
@@ -23,7 +24,8 @@ async fn check_and_health_warn_of_a_ports_name_and_their_advice_makes_it_usable(
 
     shows(&cli, "health", 0, &format!("advertised address {etcd} (etcd.advertise),")).await;
     let check = format!("server --check --data {}", node.data_dir().display());
-    let (health, checked) = (cli.run("health").await.out, cli.run(&check).await.err);
+    let health = cli.run("health").await.out;
+    let checked = cli.run(&check).await.err;
     assert_eq!(advised(&checked, "cert"), advised(&health, "cert"));
     Cli::plaintext(&cluster).text(advised(&health, "cert")).await;
     health_omits(&cli, "node.crt").await;
@@ -34,7 +36,8 @@ async fn check_and_health_warn_of_a_ports_name_and_their_advice_makes_it_usable(
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_adds_the_names_of_the_node_and_of_every_port() {
     let cluster = Cluster::builder().nodes(1).prepare_without_ids().unwrap();
-    let (certs, cli) = (Certs::for_hosts(cluster.dir().join("certs"), &["db1"]), Cli::plaintext(&cluster));
+    let certs = Certs::for_hosts(cluster.dir().join("certs"), &["db1"]);
+    let cli = Cli::plaintext(&cluster);
     // A check opens no socket.
     let check = format!(
         "server --check --data {} --certs-dir {} --listen 0.0.0.0:7400 --advertise db2:7400 --node-admin-advertise \

@@ -50,7 +50,9 @@ fn public_flags(dir: &Path, name: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_port_presents_the_companys_certificate_by_name_and_it_grants_nothing() {
     let cluster = with_all_ports(Cluster::builder().nodes(1).with_tls()).prepare_without_ids().unwrap();
-    let (node, cli, dir) = (cluster.node(NodeId(1)), Cli::of(&cluster), cluster.dir());
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
+    let dir = cluster.dir();
     create_company(dir).await;
     let advertised = node.redis_address().replace("127.0.0.1", HOST);
     let flags = format!("{} --tls-min-version 1.3 --redis-advertise {advertised}", public_flags(dir, "public"));
@@ -59,7 +61,8 @@ async fn every_port_presents_the_companys_certificate_by_name_and_it_grants_noth
     wait_all_serving(&cluster).await;
     health_omits(&cli, "cert").await;
 
-    let (own_ca, admin) = (cluster.certs().ca_file().display().to_string(), node.admin_address());
+    let own_ca = cluster.certs().ca_file().display().to_string();
+    let admin = node.admin_address();
     let company = format!("-CAfile company.crt -servername {HOST} -verify_hostname {HOST}");
     let connect = |address: &str| format!("openssl s_client -brief -verify_return_error -connect {address}");
     let ports = [node.etcd_address(), node.redis_address(), node.aws_address(), node.s3_address()];
@@ -102,7 +105,9 @@ async fn every_port_presents_the_companys_certificate_by_name_and_it_grants_noth
 #[tokio::test(flavor = "multi_thread")]
 async fn check_refuses_a_certificate_that_is_unusable_or_would_grant_rights_and_warns_of_others() {
     let cluster = Cluster::builder().nodes(1).with_tls().prepare_without_ids().unwrap();
-    let (cli, dir, certs) = (Cli::plaintext(&cluster), cluster.dir(), cluster.certs().dir().display());
+    let cli = Cli::plaintext(&cluster);
+    let dir = cluster.dir();
+    let certs = cluster.certs().dir().display();
     create_company(dir).await;
     let script = format!(
         "issue trusted /CN=root {certs}/ca {HOST}
@@ -112,7 +117,8 @@ async fn check_refuses_a_certificate_that_is_unusable_or_would_grant_rights_and_
     );
     succeeds(dir, &script).await;
     let now = std::time::SystemTime::now();
-    let (old, past) = (Certs::create(dir.join("old")), Validity::new(now - 2 * DAY, now - DAY));
+    let old = Certs::create(dir.join("old"));
+    let past = Validity::new(now - 2 * DAY, now - DAY);
     old.authority().issue(&Holder::node(&[HOST]).unwrap(), past, Existing::Replace).unwrap();
 
     let check = format!("server --check --data {}", dir.join("data").display());

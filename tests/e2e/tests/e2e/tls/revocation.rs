@@ -30,7 +30,8 @@ fn copy_certificates(cluster: &Cluster, name: &str) -> PathBuf {
 
 /// Repeats a request on one connection, in a task that ends when the node closes it. Returns after the first response.
 async fn keep_busy(dialer: &Dialer, address: &str, request: &'static str) -> JoinHandle<()> {
-    let (mut stream, mut buffer) = (dialer.open(address, Protocol::Resp).await.unwrap(), vec![0; 1 << 16]);
+    let mut stream = dialer.open(address, Protocol::Resp).await.unwrap();
+    let mut buffer = vec![0; 1 << 16];
     stream.write_all(request.as_bytes()).await.unwrap();
     assert!(stream.read(&mut buffer).await.unwrap() > 0, "{request}");
     tokio::spawn(async move {
@@ -44,10 +45,13 @@ async fn keep_busy(dialer: &Dialer, address: &str, request: &'static str) -> Joi
 async fn a_revoked_root_loses_its_connections_on_every_port_and_its_successor_keeps_them() {
     let cluster = with_all_ports(Cluster::builder().nodes(1).data_groups(1).with_tls()).start().await.unwrap();
     wait_all_serving(&cluster).await;
-    let (node, cli, old) = (cluster.node(NodeId(1)), Cli::of(&cluster), copy_certificates(&cluster, "old"));
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
+    let old = copy_certificates(&cluster, "old");
     cli.text("cert client root --overwrite").await;
     let dialer = |dir: &Path| Dialer::new(Certificates::for_client(Files::in_dir(dir, Some("root"))).unwrap());
-    let (leaked, renewed) = (dialer(&old), dialer(cluster.certs().dir()));
+    let leaked = dialer(&old);
+    let renewed = dialer(cluster.certs().dir());
     let client = Client::builder().certs_dir(&old, "root").endpoints(cluster.endpoints());
     let client = client.deadline(TIMEOUT).connect().await.unwrap();
     client.get("k").await.unwrap();
@@ -83,8 +87,11 @@ async fn a_revoked_root_loses_its_connections_on_every_port_and_its_successor_ke
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_from_a_spare_ca_takes_back_no_revocation_even_after_a_restart() {
     let cluster = Cluster::builder().nodes(1).data_groups(1).with_tls().start().await.unwrap();
-    let (node, cli, spare) = (cluster.node(NodeId(1)), Cli::of(&cluster), copy_certificates(&cluster, "spare"));
-    let (certs, from_spare) = (cluster.certs().dir(), format!("--certs-dir {}", spare.display()));
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
+    let spare = copy_certificates(&cluster, "spare");
+    let certs = cluster.certs().dir();
+    let from_spare = format!("--certs-dir {}", spare.display());
     fs::copy(certs.join("ca.key"), spare.join("ca.key")).unwrap();
     cli.text("cert client root --overwrite").await;
     let revoked = cli.json(&format!("cert revoke {}/client.root.crt", spare.display())).await;
@@ -119,8 +126,11 @@ async fn a_list_from_a_spare_ca_takes_back_no_revocation_even_after_a_restart() 
 #[ignore = "deep tier"]
 async fn a_node_without_a_quorum_keeps_and_withdraws_a_revocation_and_refuses_a_damaged_record() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
-    let (node, cli, old) = (cluster.node(NodeId(1)), Cli::of(&cluster), copy_certificates(&cluster, "old"));
-    let (list, record) = (cluster.certs().dir().join("ca.crl"), node.data_dir().join("revocations"));
+    let node = cluster.node(NodeId(1));
+    let cli = Cli::of(&cluster);
+    let old = copy_certificates(&cluster, "old");
+    let list = cluster.certs().dir().join("ca.crl");
+    let record = node.data_dir().join("revocations");
     cluster.nodes()[1..].iter().for_each(|other| other.kill().unwrap());
     cli.text("cert client root --overwrite").await;
     let revoke = async |file: &Path| {
@@ -155,7 +165,9 @@ async fn a_node_without_a_quorum_keeps_and_withdraws_a_revocation_and_refuses_a_
 #[ignore = "deep tier"]
 async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_health_names_a_node_without_the_list() {
     let cluster = Cluster::builder().data_groups(1).with_tls().start().await.unwrap();
-    let (node, cli, own) = (cluster.node(NodeId(3)), Cli::of(&cluster), copy_certificates(&cluster, "own"));
+    let node = cluster.node(NodeId(3));
+    let cli = Cli::of(&cluster);
+    let own = copy_certificates(&cluster, "own");
     let copy = |name: &str| _ = fs::copy(cluster.certs().dir().join(name), own.join(name)).unwrap();
     node.add_flags(&["--certs-dir", own.to_str().unwrap()]);
     node.restart().unwrap();
@@ -189,7 +201,8 @@ async fn peers_cut_off_a_revoked_leader_until_it_has_a_new_certificate_and_healt
 #[ignore = "deep tier"]
 async fn both_releases_enforce_a_list_that_this_one_wrote_and_report_it_alike() {
     let (cluster, _) = mixed::start(Cluster::builder().data_groups(1).with_tls()).await;
-    let (cli, old) = (Cli::of(&cluster), copy_certificates(&cluster, "old"));
+    let cli = Cli::of(&cluster);
+    let old = copy_certificates(&cluster, "old");
     cli.text("cert client root --overwrite").await;
     cli.text(&format!("cert revoke {}/client.root.crt", old.display())).await;
     let put = |node| format!("put k v --certs-dir {} --endpoints {}", old.display(), cluster.node(node).grpc_address());

@@ -18,8 +18,10 @@ use crate::cli::Cli;
 #[ignore = "deep tier"]
 async fn three_rolling_stages_cause_no_client_errors() {
     let cluster = Cluster::builder().data_groups(1).start().await.unwrap();
-    let (certs, cli) = (Certs::create(cluster.dir().join("certs")), Cli::of(&cluster));
-    let (dir, ledger) = (certs.dir().to_str().unwrap(), Arc::new(Ledger::new()));
+    let certs = Certs::create(cluster.dir().join("certs"));
+    let cli = Cli::of(&cluster);
+    let dir = certs.dir().to_str().unwrap();
+    let ledger = Arc::new(Ledger::new());
     let secure = certs.builder(Some("root")).endpoints(cluster.endpoints());
     let writes = async || {
         let goal = ledger.tally().0 + 20;
@@ -31,7 +33,8 @@ async fn three_rolling_stages_cause_no_client_errors() {
         [("accept", [&plain, &plain]), ("dial", [&plain, &secure]), ("require", [&secure, &secure])]
     {
         let clients = builders.map(|builder| builder.clone().deadline(TIMEOUT).connect());
-        let (clients, stop) = (futures::future::try_join_all(clients).await.unwrap(), CancellationToken::new());
+        let clients = futures::future::try_join_all(clients).await.unwrap();
+        let stop = CancellationToken::new();
         let rows = (0u64..).map(move |n| (format!("{stage}{n:08}").into(), "value".into()));
         let rolling = async {
             for node in cluster.nodes() {
@@ -50,7 +53,8 @@ async fn three_rolling_stages_cause_no_client_errors() {
     }
     assert_eq!((ledger.tally().1, ledger.tally().2), (0, 0));
     let client = secure.deadline(TIMEOUT).connect().await.unwrap();
-    let (mut scan, mut rows) = (client.scan(ScanQuery::new(Interval::all())), BTreeMap::new());
+    let mut scan = client.scan(ScanQuery::new(Interval::all()));
+    let mut rows = BTreeMap::new();
     while let Some(page) = scan.next_page().await.unwrap() {
         rows.extend(page.entries.into_iter().map(|entry| (entry.key, entry.version.value)));
     }

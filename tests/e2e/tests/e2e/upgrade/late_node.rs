@@ -18,7 +18,8 @@ async fn log_ends(cluster: &Cluster, node: NodeId) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn no_group_sends_entries_to_a_node_below_the_cluster_version() {
-    let (cluster, late) = (Cluster::builder().data_groups(1).prepare().unwrap(), NodeId(3));
+    let cluster = Cluster::builder().data_groups(1).prepare().unwrap();
+    let late = NodeId(3);
     let new = Some(build_with_version("7.3", cluster.dir()).unwrap());
     cluster.nodes()[..2].iter().for_each(|node| node.set_binary(new.clone()));
     cluster.start_all(TIMEOUT).await.unwrap();

@@ -36,7 +36,9 @@ struct Round<'a> {
 
 impl Round<'_> {
     async fn use_atomic_operations(&self) {
-        let (client, key, id) = (&self.client, || self.name.clone(), self.client.new_idempotency());
+        let client = &self.client;
+        let key = || self.name.clone();
+        let id = self.client.new_idempotency();
         let create = async || client.write_atomic(key(), Atomic::Increment { by: 5, ttl: Some(HOUR) }, &id).await;
         assert_eq!(create().await.unwrap(), create().await.unwrap());
         let expire_at = client.get(key()).await.unwrap().unwrap().expire_at.unwrap();
@@ -52,7 +54,8 @@ impl Round<'_> {
     async fn use_absolute_expiries(&self) {
         for keys in [["a", "b"], ["a", "z"]] {
             let now = self.client.put("clock", "").await.unwrap();
-            let (txn, at) = (self.client.begin(), Timestamp::new(now.physical().saturating_add_ms(3_600_000), 7));
+            let txn = self.client.begin();
+            let at = Timestamp::new(now.physical().saturating_add_ms(3_600_000), 7);
             keys.into_iter().for_each(|key| txn.put_until(key, "v", at));
             txn.commit().await.unwrap();
             for key in keys {
@@ -107,7 +110,8 @@ impl Round<'_> {
 
     async fn use_redis(&self, leader: NodeId) {
         let dial = async |user| redis::dial(&self.cluster.certs().dialer(Some(user)), &self.node.redis_address()).await;
-        let (root, app) = (&mut dial("root").await, &mut dial("app").await);
+        let root = &mut dial("root").await;
+        let app = &mut dial("app").await;
         let replies = redis::pipeline(root, "SET n 1 PXAT 4000000000000; INCR n; PEXPIRETIME n").await;
         assert_eq!(replies, "OK; 2; 4000000000000");
 
@@ -136,9 +140,12 @@ impl Round<'_> {
     /// Each release uploads one part of an object, and reads all of it.
     async fn use_s3(&self) {
         let dial = |node: &Node| s3::Client::new(self.cluster.dialer(), &node.s3_address());
-        let (client, path, mut parts) = (dial(self.node), format!("/{}/object", self.name), Vec::new());
+        let client = dial(self.node);
+        let path = format!("/{}/object", self.name);
+        let mut parts = Vec::new();
         client.put(&format!("/{}", self.name), "").await;
-        let (upload, content) = (client.start_upload(&path, &[]).await, s3::content(1, (5 << 20) + 100));
+        let upload = client.start_upload(&path, &[]).await;
+        let content = s3::content(1, (5 << 20) + 100);
         for (node, part) in self.cluster.nodes().iter().zip(content.chunks(5 << 20)) {
             parts.push(dial(node).put(&format!("{upload}&partNumber={}", node.id()), part).await);
         }
@@ -163,7 +170,8 @@ impl Round<'_> {
             let value = self.client.get("undo/k").await.unwrap().unwrap().value;
             (value, serde_json::from_slice::<Value>(&output.stdout).unwrap())
         };
-        let (old, new) = (released_binary(), drover_binary().unwrap());
+        let old = released_binary();
+        let new = drover_binary().unwrap();
         for (reverts, undoes) in [(&old, &old), (&old, &new), (&new, &old), (&new, &new)] {
             let to = self.client.put("undo/k", "before").await.unwrap();
             self.client.put("undo/k", "after").await.unwrap();
@@ -214,7 +222,8 @@ async fn requests_get_the_same_answers_whichever_release_receives_them_or_leads(
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn each_release_installs_the_snapshot_and_replays_the_log_of_the_other() {
-    let ((cluster, client), group) = (start(with_short_log()).await, GroupId(2));
+    let (cluster, client) = start(with_short_log()).await;
+    let group = GroupId(2);
     let change = async |command: &str, node: NodeId| {
         let result = Cli::of(&cluster).run(&format!("--timeout 1m group {command} {group} {node}")).await;
         assert_eq!(result.code, 0, "{command}: {}", result.err);

@@ -150,7 +150,8 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     if is_deep {
         ports::prepare(&cluster).await;
     }
-    let (bank, report) = (Bank { accounts: 9, initial_balance: 100 }, Arc::default());
+    let bank = Bank { accounts: 9, initial_balance: 100 };
+    let report = Arc::default();
     bank.fill(&client).await.unwrap();
     let interval = Interval::new("c", End::Key("d".into())).unwrap();
     let shuttle = Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(4)] };

@@ -57,7 +57,8 @@ pub async fn use_formats_of_0_6(node: &Node, round: u64) {
     let commands = format!("ZREM ranks m{round}; ZRANK ranks m1000; APPEND paged {round}; GETRANGE paged 99999 100000");
     assert_eq!(redis::pipeline(client, &commands).await, format!("1; {}; {}; x1", 1_000 - round, 100_000 + round));
 
-    let (client, url) = (s3_client(node), "/numbers?tagging");
+    let client = s3_client(node);
+    let url = "/numbers?tagging";
     if round > 1 {
         assert_eq!(client.get(url).await.all("Value"), [(round - 1).to_string()]);
     }
@@ -67,7 +68,8 @@ pub async fn use_formats_of_0_6(node: &Node, round: u64) {
 
 /// Replaces the lifecycle rule that the other release wrote in the previous `round`.
 pub async fn use_formats_of_0_7(node: &Node, round: u64) {
-    let (client, url) = (s3_client(node), "/numbers?lifecycle");
+    let client = s3_client(node);
+    let url = "/numbers?lifecycle";
     if round > 1 {
         assert_eq!(client.get(url).await.all("DaysAfterInitiation"), [(round - 1).to_string()]);
     }
@@ -79,7 +81,8 @@ pub async fn use_formats_of_0_7(node: &Node, round: u64) {
 
 /// Returns which of the five protocols acknowledged the number.
 async fn write(node: &Node, number: &str) -> [bool; 5] {
-    let (dialer, client) = (Default::default(), aws_client(node));
+    let dialer = Default::default();
+    let client = aws_client(node);
     let push = async {
         redis::try_dial(&dialer, &node.redis_address()).await.ok()?.call(["RPUSH", "numbers", number]).await.ok()
     };
@@ -110,12 +113,14 @@ async fn read_objects(client: &s3::Client) -> Vec<String> {
 }
 
 async fn read(node: &Node) -> [Vec<String>; 5] {
-    let (dialer, client, text) =
-        (Default::default(), aws_client(node), |value: &Value| value.as_str().unwrap().to_owned());
+    let dialer = Default::default();
+    let client = aws_client(node);
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
     let keys = etcd::dial(&dialer, &node.etcd_address()).call(etcd::range_all()).await.unwrap().kvs;
     let list = redis::text(&mut redis::dial(&dialer, &node.redis_address()).await, "LRANGE numbers 0 -1").await;
     let items = aws::all_items(&client, "Scan", json!({"TableName": "numbers"})).await;
-    let (mut bodies, receive) = (Vec::new(), json!({"QueueUrl": QUEUE, "MaxNumberOfMessages": 10}));
+    let mut bodies = Vec::new();
+    let receive = json!({"QueueUrl": QUEUE, "MaxNumberOfMessages": 10});
     while let Some(messages) = aws::sqs(&client, "ReceiveMessage", receive.clone()).await["Messages"].as_array()
         && !messages.is_empty()
     {

@@ -5,7 +5,8 @@ use crate::compat::{LAST_RELEASE, released_binary};
 
 async fn put_until_read_ahead(cluster: &Cluster, client: &Client, watch: &mut One) {
     // Some events coincide with a refresh, which does call the leader.
-    let (mut without_read, deadline) = (0, std::time::Instant::now() + TIMEOUT);
+    let mut without_read = 0;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     while without_read < 5 {
         assert!(std::time::Instant::now() < deadline, "only {without_read} events needed no read");
         let reads = metric(cluster, "drover_watch_reads_total").await;
@@ -16,7 +17,8 @@ async fn put_until_read_ahead(cluster: &Cluster, client: &Client, watch: &mut On
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_from_a_remote_leader_need_no_read_and_match_the_history() {
-    let ((cluster, client), group) = (start(builder(3)).await, GroupId(2));
+    let (cluster, client) = start(builder(3)).await;
+    let group = GroupId(2);
     cluster.lead(group, NodeId(2), TIMEOUT).await.unwrap();
     let create = v1::WatchCreate { previous: true, progress_ms: 1_000, ..prefix("a") };
     let mut watch = One::open(connect(&cluster, FIRST), create.clone()).await.unwrap();

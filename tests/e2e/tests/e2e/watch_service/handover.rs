@@ -24,7 +24,8 @@ async fn assert_no_walk(cluster: &Cluster, client: &Client, nodes: u64, handover
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_current_watch_needs_no_walk_after_a_transfer_a_move_or_a_kill() {
-    let ((cluster, client), [source, target]) = (start(builder(3)).await, [2, 3].map(GroupId));
+    let (cluster, client) = start(builder(3)).await;
+    let [source, target] = [2, 3].map(GroupId);
     all_can_move(&client).await;
     cluster.lead(source, NodeId(2), TIMEOUT).await.unwrap();
     // Most of these move in table files.

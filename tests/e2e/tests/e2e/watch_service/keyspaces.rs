@@ -15,7 +15,8 @@ async fn old_and_new_keys_get_every_write_of_an_adoption_until_they_are_refused_
     let mut old = open(2, 0).await;
     let mut new =
         open(3, client.create_keyspace("app", KeyspaceOptions::from_prefix("b/"), "test").await.unwrap().id).await;
-    let (mut expect, mut end) = (Vec::new(), Timestamp::ZERO);
+    let mut expect = Vec::new();
+    let mut end = Timestamp::ZERO;
     for n in 0_u32.. {
         if n == 20 {
             client.adopt_keyspace("app", AdoptOptions::default().max_pause(TIMEOUT), "test").await.unwrap();

@@ -41,14 +41,16 @@ async fn a_watch_catches_up_with_parts_that_together_exceed_the_index() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn many_watches_follow_a_failover_although_they_still_reach_the_old_leader() {
-    let ((mut cluster, client), group) = (start(builder(3).with_proxies()).await, GroupId(2));
+    let (mut cluster, client) = start(builder(3).with_proxies()).await;
+    let group = GroupId(2);
     let observer = cluster.join().await.unwrap();
     // So many watches are refreshed only every few seconds.
     let mut watches = Many::open(connect(&cluster, observer)).await;
     for id in 1..=400 {
         watches.create(id, v1::WatchCreate { progress_ms: 60_000, ..prefix(&format!("a{id}/")) }).await.unwrap();
     }
-    let (old, other) = (NodeId(2), cluster.client_of(FIRST).await.unwrap().with_deadline(TIMEOUT));
+    let old = NodeId(2);
+    let other = cluster.client_of(FIRST).await.unwrap().with_deadline(TIMEOUT);
     cluster.lead(GroupId::DEFAULT, FIRST, TIMEOUT).await.unwrap();
     let mut delays = Vec::new();
     for _ in 0..4 {

@@ -34,7 +34,9 @@ pub struct Growth {
 
 /// Adds a node while a client rewrites and reads the records. Fails at the client's first error or wrong value.
 pub async fn add_node(cluster: &mut Cluster, client: &Client, rows: &Records) -> Result<Growth> {
-    let (bar, began, mut requests) = (spinner("a fourth node is joining"), Instant::now(), 0);
+    let bar = spinner("a fourth node is joining");
+    let began = Instant::now();
+    let mut requests = 0;
     let traffic = async {
         for (key, value) in rows.iter().cycle() {
             let found = client.get(key.clone()).await?.map(|version| version.value);
@@ -88,7 +90,8 @@ async fn share(client: &Client, node: NodeId, began: Instant) -> Result<Growth> 
 impl fmt::Display for Growth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, took, replicas: (held, all), load, requests } = self;
-        let (seconds, percent) = (took.as_secs_f64(), 100 * load.0 / load.1);
+        let seconds = took.as_secs_f64();
+        let percent = 100 * load.0 / load.1;
         writeln!(
             f,
             "node joined    after {seconds:.1} s, node {node} has {held} of {all} replicas and serves {percent}% of the load"

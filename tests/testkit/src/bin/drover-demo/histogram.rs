@@ -12,12 +12,14 @@ pub fn lines(writes: &Latencies, reads: &Latencies) -> Vec<String> {
             lines.push(line(&took, &writes.to_string(), &reads.to_string()));
         }
     };
-    let (mut from, mut counted) = (0, [0; 2]);
+    let mut from = 0;
+    let mut counted = [0; 2];
     for below in BOUNDS_MS {
         // Subtract cumulative counts, so that a histogram cell that straddles a bound is not counted twice.
         let all = [writes, reads].map(|latencies| latencies.moving.count_between(0, below * 1_000 - 1));
         add(format!("{from} - {below} ms"), [all[0] - counted[0], all[1] - counted[1]]);
-        (from, counted) = (below, all);
+        from = below;
+        counted = all;
     }
     let all = [writes, reads].map(|latencies| latencies.moving.len());
     add(format!(">= {from} ms"), [all[0] - counted[0], all[1] - counted[1]]);
@@ -30,7 +32,8 @@ mod tests {
 
     #[test]
     fn each_request_is_counted_once_and_empty_buckets_are_omitted() {
-        let (mut writes, mut reads) = (Latencies::default(), Latencies::default());
+        let mut writes = Latencies::default();
+        let mut reads = Latencies::default();
         for (us, count) in [(10, 5), (999, 1), (1_000, 2), (3_000_000, 1)] {
             writes.moving.record_n(us, count).unwrap();
         }

@@ -73,18 +73,21 @@ impl Report {
         )?;
         let after = megabytes(*killed_after_bytes);
         writeln!(f, "leader killed  node {killed} (driving the move) after {after} were copied")?;
-        let (writes, reads) = (seen.writes.moving.len(), seen.reads.moving.len());
+        let writes = seen.writes.moving.len();
+        let reads = seen.reads.moving.len();
         writeln!(f, "during move    8 clients: {writes} writes, {reads} reads, {} errors", seen.errors)?;
         if let Some(error) = &seen.first_error {
             writeln!(f, "first error    {error}")?;
         }
         let longest = |pause: Option<u64>| pause.map_or("unknown".to_owned(), |us| ms(Duration::from_micros(us)));
-        let (write, read) = (seen.writes.pause_us(0), seen.reads.pause_us(0));
+        let write = seen.writes.pause_us(0);
+        let read = seen.reads.pause_us(0);
         writeln!(f, "max latency    write {}, read {}", longest(write), longest(read))?;
         for line in histogram::lines(&seen.writes, &seen.reads) {
             writeln!(f, "{line}")?;
         }
-        let (missing, wrong) = (flaws.missing + seen.flaws.missing, flaws.wrong + seen.flaws.wrong);
+        let missing = flaws.missing + seen.flaws.missing;
+        let wrong = flaws.wrong + seen.flaws.wrong;
         writeln!(
             f,
             "verified       {} client writes to the moved range: {missing} missing, {wrong} wrong",

@@ -163,7 +163,9 @@ async fn load_with_kill(
     let bar = progress("loading", rows.len());
     let done = Arc::new(AtomicUsize::new(0));
     let on_row = {
-        let (bar, done, watch) = (bar.clone(), done.clone(), watch.clone());
+        let bar = bar.clone();
+        let done = done.clone();
+        let watch = watch.clone();
         Arc::new(move |key: &Bytes, outcome: Outcome| {
             watch.record(key, outcome);
             done.fetch_add(1, Ordering::Relaxed);

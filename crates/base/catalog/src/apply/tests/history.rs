@@ -77,7 +77,8 @@ fn the_heir_of_an_upgraded_cluster_descends_from_no_other_founding_with_its_clus
 
 #[test]
 fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
-    let (cluster, old) = (ClusterId([1; 16]), Version::new(0, 7));
+    let cluster = ClusterId([1; 16]);
+    let old = Version::new(0, 7);
     let mut new = World::at_version(features::HISTORY_IDS);
     assert!(new.identify(1) && new.identify(2));
     assert_eq!(new.lineage().history(cluster), founded(1, 1));
@@ -105,7 +106,8 @@ fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
 
     let command = world.command(descend(&founded(1, 1), None, &["default"]));
     world.apply(&command).unwrap();
-    let (first, version) = (world.lineage(), world.version());
+    let first = world.lineage();
+    let version = world.version();
     assert_eq!((&first.breaks[0].ranges, &first.breaks[0].held), (&vec![(KeyspaceId(0), Interval::all())], &held));
     assert!(world.catalog.apply(&command).unwrap().1.is_empty());
     assert!(world.operate(descend(&founded(1, 1), None, &["default"])));
@@ -138,7 +140,8 @@ fn a_cluster_that_takes_the_data_of_its_descendant_keeps_its_id_unless_it_is_a_s
 #[test]
 fn only_the_promoting_follower_records_a_descent_and_the_end_of_the_promotion_adds_the_break() {
     for (version, breaks) in [(features::HISTORY_IDS, vec![u64::MAX]), (Version::new(0, 7), vec![])] {
-        let (mut world, is_recorded) = (World::at_version(version), !breaks.is_empty());
+        let mut world = World::at_version(version);
+        let is_recorded = !breaks.is_empty();
         assert!(world.claim(7, 0, StandbyStep::Claim { promotes: false }));
         assert!(world.claim(8, 1, StandbyStep::Claim { promotes: true }));
         assert!([None, Some(7)].iter().all(|epoch| !world.operate(descend(&founded(1, 1), *epoch, &[]))));

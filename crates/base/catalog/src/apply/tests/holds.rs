@@ -194,7 +194,10 @@ fn the_last_backup_of_a_schedule_only_advances_and_stays_until_it_is_retired() {
 #[test]
 fn a_partial_backup_advances_only_a_label_of_its_own_keys() {
     let of = |scope, at| HoldCommand::RecordBackup(LastBackup::new("a".into(), "b".into(), second(at), 0, scope));
-    let (unknown, whole, part, other) = (None, Some(0), Some(1), Some(2));
+    let unknown = None;
+    let whole = Some(0);
+    let part = Some(1);
+    let other = Some(2);
     for (old, new, advances) in [
         (whole, part, false),
         (other, part, false),

@@ -177,7 +177,8 @@ fn a_switch_applies_only_in_its_own_pause() {
 #[test]
 fn the_floor_waits_until_the_fallback_is_purged() {
     let mut world = reserved([create("a", "a/", Some(true))]);
-    let (held, to) = (world.keyspace_record(1).keyspace.history_start, Timestamp::from_raw(1 << 60));
+    let held = world.keyspace_record(1).keyspace.history_start;
+    let to = Timestamp::from_raw(1 << 60);
     for event in ADOPTION.chunks(1) {
         world.now += 400 * 24 * 3_600_000;
         assert_eq!(world.catalog.holds().count(), 0, "there is nothing that an operator could release");

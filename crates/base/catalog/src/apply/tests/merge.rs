@@ -6,7 +6,8 @@ use crate::job::{JobEvent, JobOptions, terms};
 use crate::routes::strategies::interval;
 
 pub(crate) fn start_merge(version: u64, route: u64, neighbour: u64) -> Kind {
-    let (expected_version, options) = (CatalogVersion(version), JobOptions::default());
+    let expected_version = CatalogVersion(version);
+    let options = JobOptions::default();
     Kind::StartMerge { expected_version, route: RouteId(route), neighbour: RouteId(neighbour), options }
 }
 

@@ -79,7 +79,8 @@ fn a_heartbeat_requires_a_registered_node() {
 #[test]
 fn heartbeats_bump_the_revision_only_on_change_and_are_not_audited() {
     let mut world = World::stable();
-    let (revision, events) = (world.catalog.revision(), world.catalog.audit().count());
+    let revision = world.catalog.revision();
+    let events = world.catalog.audit().count();
     world.beat();
     assert_eq!(world.catalog.revision(), revision);
     world.run(Kind::Heartbeat(Heartbeat { serving: false, ..heartbeat_of(2, V1) })).unwrap();
@@ -160,7 +161,8 @@ fn draining_survives_a_restart_of_the_node() {
 
 #[test]
 fn heartbeats_advertise_ports_until_the_node_registers_again() {
-    let (mut world, address) = (World::stable(), format!("{}:6379", "h".repeat(253)));
+    let mut world = World::stable();
+    let address = format!("{}:6379", "h".repeat(253));
     let port = crate::AdvertisedPort::capability("redis", "jobs", "rediss", &address);
     assert_eq!(port, format!("port:redis:jobs:rediss://{address}"));
     let capabilities = BTreeSet::from([port, "split".to_owned()]);

@@ -85,12 +85,14 @@ fn a_group_is_founded_once_and_destroyed_only_on_its_tombstone() {
     world.place(RemoveGroup { group: NEW }).unwrap();
     let removed = world.catalog.topology();
 
-    let (group, replica) = (NEW, ReplicaId(1));
+    let group = NEW;
+    let replica = ReplicaId(1);
     let steps = |holding: Option<Holding>| {
         let have = holding.map(|holding| (NEW, holding)).into_iter().collect();
         [&before, &founding, &running, &removed].map(|topology| hosting_steps(SPARE, &have, topology).pop())
     };
-    let (found, lost) = (HostingStep::Found { group, replica }, HostingStep::Lost { group, replica });
+    let found = HostingStep::Found { group, replica };
+    let lost = HostingStep::Lost { group, replica };
     assert_eq!(steps(None), [None, Some(found), Some(lost), None]);
     assert_eq!(steps(Some(Holding::Held(replica))), [None, None, None, Some(HostingStep::Destroy { group, replica })]);
     assert_eq!(steps(Some(Holding::Gone(replica))), [None; 4]);

@@ -47,7 +47,9 @@ fn any_placement() -> impl Strategy<Value = PlacementCommand> {
 }
 
 fn any_kind() -> impl Strategy<Value = Kind> {
-    let (group, id, replica) = (1u64..4, 1u64..7, 1u64..8);
+    let group = 1u64..4;
+    let id = 1u64..7;
+    let replica = 1u64..8;
     let of_node = (id.clone(), any_version(), any::<bool>());
     let in_group = (group, id.clone(), replica);
     prop_oneof![

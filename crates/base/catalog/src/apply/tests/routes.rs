@@ -72,11 +72,13 @@ fn invalid_splits_are_refused() {
         Err(CatalogRefusal::KeyAtBoundary { holder: RouteId(route), key })
     };
     let outside = |route, keys: &str, key: &str, holder| {
-        let (keys, key) = (keys.to_owned(), format!("{key:?}"));
+        let keys = keys.to_owned();
+        let key = format!("{key:?}");
         Err(CatalogRefusal::KeyOutside { route: RouteId(route), keys, key, holder: RouteId(holder) })
     };
     let stale = |expected| {
-        let (expected, current) = (CatalogVersion(expected), CatalogVersion(2));
+        let expected = CatalogVersion(expected);
+        let current = CatalogVersion(2);
         Err(CatalogRefusal::StaleVersion { expected, current })
     };
     let table = [

@@ -8,7 +8,9 @@ fn at(ms: u64) -> Timestamp {
 
 /// Has 128 revisions a millisecond.
 fn create(name: &str, protocol: &str, origin_ms: u64, importing: bool) -> Command {
-    let (name, protocol, clock) = (name.to_owned(), protocol.to_owned(), Some((512, at(origin_ms))));
+    let name = name.to_owned();
+    let protocol = protocol.to_owned();
+    let clock = Some((512, at(origin_ms)));
     Command::Served(ServedCommand::Create { name, protocol, clock, importing, history_ms: 0 })
 }
 
@@ -72,7 +74,8 @@ fn invalid_commands_are_refused_with_their_cause() {
 
 #[test]
 fn each_change_of_writers_needs_its_own_enforcement() {
-    let (mut world, enforced) = (reserved([create("a", "etcd", 1, false), detach("a")]), Event::LegacyEnforced(at(2)));
+    let mut world = reserved([create("a", "etcd", 1, false), detach("a")]);
+    let enforced = Event::LegacyEnforced(at(2));
     let late = world.keyspace_event(1, &enforced);
     world.keyspace(attach("a", None)).unwrap();
     world.keyspace(late).unwrap_err();

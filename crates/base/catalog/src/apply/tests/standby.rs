@@ -103,7 +103,8 @@ fn only_the_current_follower_changes_keyspaces() {
     };
     assert!(world.claim(7, 0, FOLLOW));
     assert_eq!(admitted(&mut world), [false, true, false]);
-    let (name, protocol) = ("redis".to_owned(), "redis".to_owned());
+    let name = "redis".to_owned();
+    let protocol = "redis".to_owned();
     let of_port = ServedCommand::Create { name, protocol, clock: None, importing: false, history_ms: 0 };
     assert!(!world.operate(Kind::Keyspace(KeyspaceCommand::Served(of_port))));
     assert!(world.claim(8, 1, PROMOTE));

@@ -12,7 +12,8 @@ use super::group::{answer, call};
 use super::{Case, case};
 
 pub fn cases() -> Vec<Case> {
-    let (ts, range) = (Timestamp::from_raw, || Interval::point("k"));
+    let ts = Timestamp::from_raw;
+    let range = || Interval::point("k");
     let step = |step| GroupOp::Keyspace { step, observed_version: CatalogVersion(7) };
     let read = |op| GroupOp::Read { op, observed_version: Some(CatalogVersion(7)) };
     let query = || ChangesQuery::new(range(), ts(1), ts(5));
@@ -33,7 +34,9 @@ pub fn cases() -> Vec<Case> {
     let summary = ReadReply::Summary { value: 3, cursor: Some(ChangesCursor::new("k", ts(4))) };
 
     let mut keyspace = Keyspace::new(1, "a".to_owned(), Some("p".into()), KeyspaceState::Complete);
-    (keyspace.refuse, keyspace.version, keyspace.switch_ts) = (true, CatalogVersion(6), Some(ts(3)));
+    keyspace.refuse = true;
+    keyspace.version = CatalogVersion(6);
+    keyspace.switch_ts = Some(ts(3));
     [keyspace.history_start, keyspace.records_until, keyspace.legacy_since] = [2, 4, 5].map(ts);
     let map = Keyspaces::new(CatalogVersion(7), Some(vec![255; 17].into()), true, [keyspace]);
     let keyspaces = encode_keyspaces(&map);
@@ -60,7 +63,9 @@ pub fn cases() -> Vec<Case> {
 
 fn served() -> RouteSnapshotPart {
     let mut served = Served::new("p".to_owned(), true, Some(Revisions::new(1, Timestamp::from_raw(2), 3, 4)));
-    (served.epoch, served.importing, served.history_ms) = (5, true, 6);
+    served.epoch = 5;
+    served.importing = true;
+    served.history_ms = 6;
     let mut keyspace = Keyspace::new(1, "a".to_owned(), None, KeyspaceState::Complete);
     keyspace.served = Some(served);
     let map = Keyspaces::new(CatalogVersion(7), None, false, [keyspace]);

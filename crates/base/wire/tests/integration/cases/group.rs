@@ -55,7 +55,8 @@ fn write(kind: WriteKind) -> GroupOp {
 }
 
 fn writes() -> Vec<Case> {
-    let (key, value) = (|| "k".into(), || "v".into());
+    let key = || "k".into();
+    let value = || "v".into();
     let compare = |expect, update| write(WriteKind::CompareAndSet { key: "k".into(), expect, update });
     let clear = |resume| write(WriteKind::DeleteRange { interval: interval(), resume });
     vec![
@@ -122,7 +123,8 @@ fn others() -> Vec<Case> {
         call("GroupRequest/forget_jobs", GroupOp::ForgetJobs { below: JobId(300) }),
         call("GroupRequest/join_intervals", GroupOp::JoinIntervals { interval: Interval::all() }),
         call("GroupRequest/slow_writers", {
-            let (job, epoch) = (JobId(5), JobEpoch(3));
+            let job = JobId(5);
+            let epoch = JobEpoch(3);
             GroupOp::SlowWriters { job, epoch, bytes_per_second: 300, duration_ms: 301 }
         }),
         call("GroupRequest/catalog_jobs", rows(CatalogPart::Jobs { newest: JobId(300) })),

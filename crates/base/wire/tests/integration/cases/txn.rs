@@ -130,7 +130,8 @@ fn answers() -> Vec<Case> {
 
 /// The steps and replies that tell a primary from another key.
 fn key_roles() -> Vec<Case> {
-    let (txn, start_ts) = (TXN, ts(5));
+    let txn = TXN;
+    let start_ts = ts(5);
     let write = |step| {
         GroupOp::Write(WriteOp { kind: WriteKind::Txn(Box::new(step)), observed_version: None, idempotency: None })
     };

@@ -9,13 +9,16 @@ use super::group::{answer, call};
 use super::{Case, case};
 
 pub fn cases() -> Vec<Case> {
-    let (ts, node, topic) = (Timestamp::from_raw, NodeId(3), Topic(4));
+    let ts = Timestamp::from_raw;
+    let node = NodeId(3);
+    let topic = Topic(4);
     let position = || Position { ts: ts(5), key: "k".into() };
     let version = |at| Some(Versioned { value: "v".into(), commit_ts: ts(at), expire_at: Some(ts(9)) });
     let event = || Event { position: position(), version: version(5), previous: version(2) };
     let events = vec![encode_watch_event(event())];
     assert_eq!((watch_event_cost(&events[0]), event().bytes()), (99, 99));
-    let (interval, observed) = (Interval::point("k"), CatalogVersion(2));
+    let interval = Interval::point("k");
+    let observed = CatalogVersion(2);
     let span = SpanRead { interval, observed, topic, from: position(), through: ts(6), previous: true, max_bytes: 7 };
     let page = SpanPage { events: vec![event()], next: position(), next_bytes: 8, newest: ts(9) };
     let locked = super::txn::locked("m");

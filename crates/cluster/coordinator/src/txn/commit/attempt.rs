@@ -29,7 +29,8 @@ impl CommitAttempt<'_> {
         let step = TxnWrite::Commit(commit);
         let crash = TxnCrash::of_step(&step);
         let op = self.write(plan, step);
-        let (mut backoff, mut last_lock) = (Backoff::default(), None);
+        let mut backoff = Backoff::default();
+        let mut last_lock = None;
         loop {
             reached(crash.point(Moment::Unsent)).await;
             let dispatcher = self.coordinator.dispatcher();
@@ -123,8 +124,10 @@ impl CommitAttempt<'_> {
     /// fingerprint. Its attempt is zero, which holds no lock, so it can change nothing.
     async fn confirm(&self, commit_ts: Timestamp) -> Result<Outcome, Error> {
         let txn = TxnRef { id: self.txn.id, attempt: Attempt::default() };
-        let (start_ts, fingerprint) = (self.request.start_ts, self.fingerprint);
-        let (keys, remote) = (vec![self.primary().clone()], Vec::new());
+        let start_ts = self.request.start_ts;
+        let fingerprint = self.fingerprint;
+        let keys = vec![self.primary().clone()];
+        let remote = Vec::new();
         let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote };
         self.coordinator.txn_step(TxnWrite::Decide(decide), self.deadline).await
     }
@@ -164,7 +167,8 @@ impl CommitAttempt<'_> {
     /// returns the outcome.
     pub(super) fn unknown(&self, error: Error, plan: &Plan) -> Error {
         self.settle_in_the_background(plan);
-        let (id, primary) = (self.txn.id, drover_types::escape(&self.origin.primary));
+        let id = self.txn.id;
+        let primary = drover_types::escape(&self.origin.primary);
         let why = match error.reason {
             Reason::TimeoutIndefinite => "the deadline passed without a response, and it may have been committed",
             _ => &error.message,
@@ -234,11 +238,18 @@ impl CommitAttempt<'_> {
             }
         };
         if !guards::on(Guard::TxnAnswerAfterDecision) {
-            let (coordinator, request, txn) = (Arc::clone(self.coordinator), self.request.clone(), self.txn);
-            let (fingerprint, deadline, prepared_by) = (self.fingerprint, self.deadline, plan.version);
-            let (origin, not_after, is_chunked) = (self.origin.clone(), self.not_after, self.is_chunked);
+            let coordinator = Arc::clone(self.coordinator);
+            let request = self.request.clone();
+            let txn = self.txn;
+            let fingerprint = self.fingerprint;
+            let deadline = self.deadline;
+            let prepared_by = plan.version;
+            let origin = self.origin.clone();
+            let not_after = self.not_after;
+            let is_chunked = self.is_chunked;
             tokio::spawn(async move {
-                let (coordinator, request) = (&coordinator, &request);
+                let coordinator = &coordinator;
+                let request = &request;
                 let this = CommitAttempt {
                     coordinator,
                     request,

@@ -102,7 +102,8 @@ impl CommitAttempt<'_> {
     pub(super) async fn wait_for_lock(&self, error: Error, alone: bool, wait: &mut LockWait) -> Result<(), Ended> {
         let limit = self.deadline.min(Instant::now() + self.brief_wait(&error).unwrap_or(RESOLVE_TIMEOUT));
         let until = *wait.until.insert(wait.until.map_or(limit, |until| until.min(limit)));
-        let (coordinator, backoff) = (self.coordinator, &mut wait.backoff);
+        let coordinator = self.coordinator;
+        let backoff = &mut wait.backoff;
         let is_older =
             error.lock.as_ref().is_some_and(|lock| blind::may_wait(self.request.start_ts, self.txn.id, lock));
         let is_resolved = if alone || is_older {

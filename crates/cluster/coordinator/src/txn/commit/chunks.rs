@@ -60,7 +60,9 @@ impl CommitAttempt<'_> {
     }
 
     pub(super) async fn finish_chunks(&self, commit_ts: Timestamp, remote: Vec<Bytes>) {
-        let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
+        let txn = self.txn;
+        let start_ts = self.request.start_ts;
+        let primary = self.primary().clone();
         let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote };
         if let Err(error) = self.coordinator.finish_committed(&committed, self.deadline).await {
             tracing::info!(%txn, %error, "failed to resolve the locks of a large commit; leaving them");

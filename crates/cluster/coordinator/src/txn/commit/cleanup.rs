@@ -41,7 +41,9 @@ impl CommitAttempt<'_> {
             return;
         }
         let coordinator = Arc::clone(self.coordinator);
-        let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
+        let txn = self.txn;
+        let start_ts = self.request.start_ts;
+        let primary = self.primary().clone();
         self.detach(plan, async move {
             let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote };
             if let Err(error) = coordinator.finish_committed(&committed, Instant::now() + CLEANUP_TIMEOUT).await {
@@ -54,9 +56,13 @@ impl CommitAttempt<'_> {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
     pub(super) fn settle_in_the_background(&self, plan: &Plan) {
         let coordinator = Arc::clone(self.coordinator);
-        let (txn, start_ts, primary) = (self.txn, self.request.start_ts, self.primary().clone());
-        let (keyspace, rollback) = (self.origin.keyspace, self.rollback(&self.origin.primary));
-        let (is_chunked, undo) = (self.is_chunked, self.undo_step(Vec::new()));
+        let txn = self.txn;
+        let start_ts = self.request.start_ts;
+        let primary = self.primary().clone();
+        let keyspace = self.origin.keyspace;
+        let rollback = self.rollback(&self.origin.primary);
+        let is_chunked = self.is_chunked;
+        let undo = self.undo_step(Vec::new());
         let (steps, keys) = if is_chunked { (Vec::new(), self.spans()) } else { (self.undo(plan), self.secondaries()) };
         self.detach(plan, async move {
             let deadline = Instant::now() + SETTLE_TIMEOUT;
@@ -96,8 +102,10 @@ impl CommitAttempt<'_> {
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: the spawned task sets its deadline")]
     pub(super) fn roll_back_in_the_background(&self, plan: &Plan) {
-        let (coordinator, txn) = (Arc::clone(self.coordinator), self.txn);
-        let (record, steps) = (TxnWrite::Rollback(self.rollback(self.primary())), self.undo(plan));
+        let coordinator = Arc::clone(self.coordinator);
+        let txn = self.txn;
+        let record = TxnWrite::Rollback(self.rollback(self.primary()));
+        let steps = self.undo(plan);
         self.detach(plan, async move {
             let deadline = Instant::now() + CLEANUP_TIMEOUT;
             let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));

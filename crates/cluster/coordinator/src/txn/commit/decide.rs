@@ -22,10 +22,12 @@ impl CommitAttempt<'_> {
         commit_ts: Timestamp,
         prepared_by: CatalogVersion,
     ) -> Result<(Timestamp, Vec<Bytes>), Error> {
-        let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
+        let mut backoff = Backoff::default();
+        let mut attempts = Attempts::default();
         loop {
             let routes = self.coordinator.routes().current();
-            let (version, group) = (routes.version(), routes.route_of(self.primary()).group);
+            let version = routes.version();
+            let group = routes.route_of(self.primary()).group;
             let mut keys = vec![self.primary().clone()];
             let remote = if self.is_chunked {
                 self.spans()

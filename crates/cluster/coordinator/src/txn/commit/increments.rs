@@ -48,7 +48,8 @@ impl Coordinator {
         mutations: &[Mutation],
         deadline: Instant,
     ) -> Result<(), CallError> {
-        let (layout, mut attempts) = (Layout::new(routes, keyspace).map_err(CallError::Failed)?, Attempts::default());
+        let layout = Layout::new(routes, keyspace).map_err(CallError::Failed)?;
+        let mut attempts = Attempts::default();
         for key in counters(mutations) {
             let location = layout.locate(key);
             if location.fallback().is_some() {

@@ -263,8 +263,10 @@ impl Coordinator {
         let mut attempt = Attempt { number: request.number, coordinator: rand::rng().random::<u64>() >> 1 };
         // This coordinator does not know the outcome of the client's earlier attempts.
         let mut attempts = Attempts::after(request.number > 1);
-        let (mut backoff, mut first) = (Backoff::default(), true);
-        let (mut park_state, mut wake_reason) = (ParkState::default(), WakeReason::RoutesChanged);
+        let mut backoff = Backoff::default();
+        let mut first = true;
+        let mut park_state = ParkState::default();
+        let mut wake_reason = WakeReason::RoutesChanged;
         // The fingerprint in the locks that earlier attempts may have left. No other one can replace them.
         let mut locked_as = None;
         let mut turns = Turns::default();
@@ -282,7 +284,8 @@ impl Coordinator {
                 continue;
             }
             let primary = request.mutations[0].key.clone();
-            let (keyspaces, missing) = (Arc::clone(routes.keyspaces()), others.missing.clone());
+            let keyspaces = Arc::clone(routes.keyspaces());
+            let missing = others.missing.clone();
             let origin = Origin { sender, keyspace, primary, keyspaces, missing };
             let request = &*stored.request;
             let fingerprint = txn_fingerprint(request.start_ts, &request.mutations);
@@ -425,7 +428,8 @@ impl Coordinator {
 
 impl CommitAttempt<'_> {
     fn rollback(&self, primary: &Bytes) -> TxnRollback {
-        let (txn, start_ts) = (self.txn, self.request.start_ts);
+        let txn = self.txn;
+        let start_ts = self.request.start_ts;
         TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked, role: KeyRole::Primary }
     }
 

@@ -116,7 +116,8 @@ impl CommitAttempt<'_> {
         // The turn on a counter must not wait for a fence either.
         let may_park = alone && counters(&self.request.mutations).next().is_none();
         let repeat = if may_park { Repeat::Locking } else { Repeat::Holder };
-        let (mut park_state, mut lock_wait) = (ParkState::default(), LockWait::default());
+        let mut park_state = ParkState::default();
+        let mut lock_wait = LockWait::default();
         let answer = loop {
             let routes = self.coordinator.routes().current();
             let dispatcher = self.coordinator.dispatcher();

@@ -31,7 +31,8 @@ impl CommitAttempt<'_> {
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
     async fn refresh_reads(&self, mut open: ReadSet, commit_ts: Timestamp) -> Result<(), Ended> {
-        let (mut backoff, mut attempts) = (Backoff::default(), Attempts::default());
+        let mut backoff = Backoff::default();
+        let mut attempts = Attempts::default();
         let mut blocked_since = None;
         while !open.is_empty() {
             let routes = self.coordinator.routes().current();
@@ -57,7 +58,8 @@ impl CommitAttempt<'_> {
                 (reads, tried, answer)
             });
             open = ReadSet::default();
-            let (mut misrouted, mut blocked) = (false, None);
+            let mut misrouted = false;
+            let mut blocked = None;
             for (reads, tried, answer) in futures::future::join_all(calls).await {
                 match answer {
                     Ok(GroupReply::Read(ReadReply::Refreshed)) => continue,
@@ -129,7 +131,8 @@ mod tests {
 
     #[test]
     fn locked_keys_are_refreshed_only_if_a_value_may_have_expired() {
-        let (a, b): (Bytes, Bytes) = ("a".into(), "b".into());
+        let a: Bytes = "a".into();
+        let b: Bytes = "b".into();
         let reads = ReadSet { keys: vec![a.clone(), b.clone()], intervals: vec![Interval::all()] };
         let at = Timestamp::from_raw;
         // The commit timestamp is 5.

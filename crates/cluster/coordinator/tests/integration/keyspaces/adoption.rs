@@ -76,7 +76,8 @@ impl Adoption {
     }
 
     pub async fn split(&self, key: Bytes) {
-        let (expected_version, route) = (self.routes().version(), self.routes().route_of(&key).id);
+        let expected_version = self.routes().version();
+        let route = self.routes().route_of(&key).id;
         self.change_catalog(CatalogCommandKind::SplitRange { expected_version, route, key }).await;
     }
 
@@ -102,7 +103,8 @@ impl Adoption {
         let query = ChangesQuery::new(Interval::under(&self.prefix), Timestamp::ZERO, self.now().await);
         let op = GroupOp::Read { op: ReadOp::Changes(query), observed_version: Some(self.routes().version()) };
         let GroupReply::Read(ReadReply::Changes(page)) = self.call(&self.prefix, op).await else { panic!() };
-        let (mut rows, mapping) = (page.changes, KeyMapping::new(self.prefix.clone(), marker().prefix_of(APP)));
+        let mut rows = page.changes;
+        let mapping = KeyMapping::new(self.prefix.clone(), marker().prefix_of(APP));
         rows.truncate((rows.len() * percent).div_ceil(100));
         rows.iter_mut().for_each(|row| row.key = mapping.route_key(&row.key));
         self.step(marker().as_bytes(), KeyspaceStep::Backfill(rows)).await;
@@ -181,7 +183,8 @@ pub fn once() -> WriteOptions {
 }
 
 pub fn scan(interval: Interval) -> ScanPageRequest {
-    let (limits, options) = (ScanLimits::default(), ReadOptions::default());
+    let limits = ScanLimits::default();
+    let options = ReadOptions::default();
     ScanPageRequest {
         interval,
         reverse: false,
@@ -196,13 +199,15 @@ pub fn scan(interval: Interval) -> ScanPageRequest {
 
 /// Runs every batch of a range delete, and returns the number of deleted keys.
 pub async fn delete_all(node: &Arc<Coordinator>, keyspace: KeyspaceId) -> u64 {
-    let (mut total, mut cursor) = (0, None);
+    let mut total = 0;
+    let mut cursor = None;
     loop {
         let request = Request::DeleteRange { interval: Interval::all(), cursor, options: once() };
         let Answer::RangeDeleted { deleted, cursor: next, .. } = run(node, keyspace, request).await.unwrap() else {
             panic!()
         };
-        (total, cursor) = (total + deleted, next);
+        total += deleted;
+        cursor = next;
         if cursor.is_none() {
             return total;
         }

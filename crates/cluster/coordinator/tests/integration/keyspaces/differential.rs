@@ -148,7 +148,8 @@ impl Workload {
     }
 
     async fn write(&mut self, id: KeyspaceId) {
-        let (key, update) = (self.key(id), self.update());
+        let key = self.key(id);
+        let update = self.update();
         let current = self.model.get(id, &key, self.now());
         let compare = |expect| WriteKind::CompareAndSet { key: key.clone(), expect, update: update.clone() };
         let (kind, holds) = match (self.rng.random_range(0..6), &current, update.clone()) {
@@ -169,7 +170,8 @@ impl Workload {
         let start_ts = self.snapshots[self.snapshots.len().saturating_sub(self.rng.random_range(1..8))];
         let mut mutations = Vec::from([(); 2].map(|()| Mutation { key: self.key(id), update: self.update().into() }));
         mutations.dedup_by_key(|mutation| mutation.key.clone());
-        let (key, interval) = (self.key(id), self.interval(id));
+        let key = self.key(id);
+        let interval = self.interval(id);
         let view = |model: &Model, at| (model.get(id, &key, at), model.scan(id, &interval, at));
         let reads = ReadSet { keys: vec![key.clone()], intervals: vec![interval.clone()] };
         let commit = CommitRequest {
@@ -194,7 +196,8 @@ impl Workload {
     }
 
     async fn delete_range(&mut self, id: KeyspaceId) {
-        let (interval, mut cursor) = (self.interval(id), None);
+        let interval = self.interval(id);
+        let mut cursor = None;
         loop {
             let request = Request::DeleteRange { interval: interval.clone(), cursor, options: once() };
             let Answer::RangeDeleted { deleted, cursor: next, commit_ts } = self.send_write(id, request).await.unwrap()
@@ -214,8 +217,10 @@ impl Workload {
     }
 
     async fn get(&mut self, id: KeyspaceId) {
-        let (key, at) = (self.key(id), self.snapshot());
-        let (latest, options) = (ReadOptions::default(), ReadOptions { read_ts: Some(at), timeout_ms: None });
+        let key = self.key(id);
+        let at = self.snapshot();
+        let latest = ReadOptions::default();
+        let options = ReadOptions { read_ts: Some(at), timeout_ms: None };
         for (options, at) in [(latest, self.now()), (options, at)] {
             let Answer::Get { version, .. } = self.send(id, Request::Get { key: key.clone(), options }).await.unwrap()
             else {
@@ -234,13 +239,15 @@ impl Workload {
     }
 
     async fn scan(&mut self, id: KeyspaceId) {
-        let ([reverse, keys_only], count_only, at) =
-            (self.rng.random::<[bool; 2]>(), self.rng.random_ratio(1, 4), self.snapshot());
+        let [reverse, keys_only] = self.rng.random::<[bool; 2]>();
+        let count_only = self.rng.random_ratio(1, 4);
+        let at = self.snapshot();
         let limits = ScanLimits { rows: self.rng.random_range(1..6), bytes: self.rng.random_range(1..120) };
         let options = ReadOptions { read_ts: Some(at), timeout_ms: None };
         let mut request =
             ScanPageRequest { reverse, keys_only, count_only, limits, options, ..scan(self.interval(id)) };
-        let (mut rows, mut total) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut total = 0;
         loop {
             let Answer::Scan { entries, count, cursor, .. } =
                 self.send(id, Request::Scan(request.clone())).await.unwrap()
@@ -250,7 +257,8 @@ impl Workload {
             let bytes: usize = entries.iter().map(|row| row.key.len() + row.version.value.len()).sum();
             assert!(count <= limits.rows && (count == 1 || bytes as u64 <= limits.bytes), "{entries:?}");
             rows.extend(entries);
-            (total, request.cursor) = (total + count, cursor);
+            total += count;
+            request.cursor = cursor;
             if request.cursor.is_none() {
                 break;
             }
@@ -265,10 +273,11 @@ impl Workload {
     }
 
     async fn changes(&mut self, id: KeyspaceId) {
-        let (a, b, limit) =
-            (*self.snapshots.choose(&mut self.rng).unwrap(), self.snapshot(), self.rng.random_range(1..9));
-        let (mut query, mut rows) =
-            (ChangesQuery::new(self.interval(id), a.min(b), a.max(b)).page(limit, 0), Vec::new());
+        let a = *self.snapshots.choose(&mut self.rng).unwrap();
+        let b = self.snapshot();
+        let limit = self.rng.random_range(1..9);
+        let mut query = ChangesQuery::new(self.interval(id), a.min(b), a.max(b)).page(limit, 0);
+        let mut rows = Vec::new();
         loop {
             let request = Request::Changes { query: query.clone(), timeout_ms: None };
             let Answer::Changes(page) = self.send(id, request).await.unwrap() else { panic!() };
@@ -304,7 +313,8 @@ impl Workload {
             other => panic!("{other:?}"),
         };
         if let Some((key, cursor, options)) = recorded {
-            let (idempotency_key, not_after) = (options.idempotency.unwrap().key, Timestamp::MAX);
+            let idempotency_key = options.idempotency.unwrap().key;
+            let not_after = Timestamp::MAX;
             let settle =
                 Request::Settle { key, cursor, idempotency_key, not_after, sent_here: false, timeout_ms: None };
             assert_ne!(self.send(id, settle).await.unwrap(), Answer::Settled(Outcome::Settled));
@@ -319,7 +329,8 @@ async fn compare(seed: u64, steps: usize) {
     let adoption = Adoption::new(["app/", "the prefix of an application that is long/"][seed as usize % 2]).await;
     adoption.split(join(&adoption.prefix, b"b")).await;
     adoption.split(join(&marker().prefix_of(APP), b"d")).await;
-    let (rng, maps) = (StdRng::seed_from_u64(seed), vec![Arc::clone(&adoption.first_map)]);
+    let rng = StdRng::seed_from_u64(seed);
+    let maps = vec![Arc::clone(&adoption.first_map)];
     let mut workload =
         Workload { adoption, rng, model: Model::default(), snapshots: Vec::new(), maps, sent: Vec::new() };
     workload.steps(2 * steps).await;

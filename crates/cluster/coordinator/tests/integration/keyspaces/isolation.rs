@@ -58,7 +58,8 @@ async fn a_refused_prefix_fails_requests_and_wider_ranges_skip_it() {
     adoption.complete().await;
     let before = adoption.now().await;
     adoption.set_legacy(true).await;
-    let (after, prefix) = (adoption.now().await, || Interval::prefix("app/"));
+    let after = adoption.now().await;
+    let prefix = || Interval::prefix("app/");
     for refused in [
         get("app/k"),
         put("app/k", "2"),
@@ -116,7 +117,8 @@ async fn limits_errors_and_lock_listings_use_user_keys() {
             assert_refused(adoption.run(id, Request::Commit(commit)).await, Reason::TxnConflict, ": aa changed at");
         }
     }
-    let (primary, at) = (join(&marker().prefix_of(APP), b"k"), adoption.now().await);
+    let primary = join(&marker().prefix_of(APP), b"k");
+    let at = adoption.now().await;
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt::default() };
     let lock = LockInfo { key: primary.clone(), txn, primary: primary.clone(), start_ts: at, expire_at: at };
     for (key, id, expect) in [(primary, APP, ["k", "k"]), ("z".into(), DEFAULT, ["ak", "z"])] {

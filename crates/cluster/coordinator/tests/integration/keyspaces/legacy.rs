@@ -88,7 +88,8 @@ async fn a_forwarded_write_keeps_its_outcome_after_a_drop() {
         writes.push((write.clone(), fixture.run(DEFAULT, write).await.unwrap()));
     }
     let commit = request(1, fixture.now().await, vec![set("a/t", "1")], &[]);
-    let (at, forwarding) = (fixture.commit(commit.clone()).await.unwrap(), fixture.routes());
+    let at = fixture.commit(commit.clone()).await.unwrap();
+    let forwarding = fixture.routes();
     fixture.set_legacy(true).await;
     fixture.drop_app().await;
     fixture.run(DEFAULT, swap("a/y", Expectation::Absent, "new")).await.unwrap();
@@ -122,7 +123,8 @@ async fn a_range_read_at_a_timestamp_keeps_its_answer_or_fails() {
     for (refuse, seen, within) in [(true, 1, Err(Reason::FailedPrecondition)), (false, 0, Ok(1))] {
         let after = fixture.now().await;
         fixture.run(APP, put("k", "new")).await.unwrap();
-        let (at, old_map) = (fixture.now().await, fixture.routes());
+        let at = fixture.now().await;
+        let old_map = fixture.routes();
         let reads = |interval: &Interval| {
             let options = ReadOptions { read_ts: Some(at), ..ReadOptions::default() };
             [
@@ -151,7 +153,8 @@ async fn a_range_read_at_a_timestamp_keeps_its_answer_or_fails() {
 async fn a_scan_without_a_timestamp_takes_another_if_the_prefix_changes_meanwhile() {
     let fixture = Arc::new(adopted().await);
     for (refuse, expected) in [(true, 0), (false, 1)] {
-        let (node, changing) = (fixture.stale_node(&fixture.routes()), Arc::clone(&fixture));
+        let node = fixture.stale_node(&fixture.routes());
+        let changing = Arc::clone(&fixture);
         fixture.on_timestamp(move |_| {
             let fixture = Arc::clone(&changing);
             fixture.clock.hook.lock().take();

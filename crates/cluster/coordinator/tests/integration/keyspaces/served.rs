@@ -18,7 +18,9 @@ const FIRST: Sender = Sender::Protocol { epoch: 0 };
 
 impl Adoption {
     async fn with_served() -> Self {
-        let (this, name, protocol) = (Self::new("a/").await, "served".into(), "test".into());
+        let this = Self::new("a/").await;
+        let name = "served".into();
+        let protocol = "test".into();
         let create = ServedCommand::Create { name, protocol, clock: None, importing: false, history_ms: 0 };
         this.command(KeyspaceCommand::Served(create)).await;
         this
@@ -47,7 +49,8 @@ async fn send(node: &Arc<Coordinator>, sender: Sender, request: Request) -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_current_writers_get_through_a_node_with_any_older_map() {
     let fixture = Adoption::with_served().await;
-    let (mut maps, mut ids) = (vec![fixture.routes()], 1..);
+    let mut maps = vec![fixture.routes()];
+    let mut ids = 1..;
     let refused = Some(Reason::FailedPrecondition);
     for (attached, native, first) in [(false, None, refused), (true, refused, Some(Reason::Unavailable))] {
         fixture.set_attached(attached).await;
@@ -95,7 +98,8 @@ async fn a_protocol_locks_for_two_seconds_at_a_time() {
     let map = fixture.routes();
     let mut routes: Vec<_> = map.intersecting(&Interval::all()).cloned().collect();
     let last = routes.last_mut().unwrap();
-    (last.group, last.shard) = (LEFT, ShardId(99));
+    last.group = LEFT;
+    last.shard = ShardId(99);
     let node =
         fixture.stale_node(&RouteMap::new(map.version(), routes).unwrap().with_keyspaces(Arc::clone(map.keyspaces())));
     let commit = Request::Commit(request(1, fixture.now().await, vec![set("a", "v")], &["z"]));

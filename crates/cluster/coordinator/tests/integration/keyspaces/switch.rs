@@ -50,18 +50,20 @@ async fn a_pause_parks_writes_and_blocks_reads_of_the_prefix_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_across_the_switch_applies_once() {
     let adoption = Adoption::new("app/").await;
-    let (alias, start_ts) = (adoption.routes(), adoption.now().await);
-    let (swap, old) = (swap("k", Expectation::Absent, "1"), request(1, start_ts, vec![set("app/t", "1")], &[]));
-    let (swapped, old_ts) =
-        (adoption.run(APP, swap.clone()).await.unwrap(), adoption.commit(old.clone()).await.unwrap());
+    let alias = adoption.routes();
+    let start_ts = adoption.now().await;
+    let swap = swap("k", Expectation::Absent, "1");
+    let old = request(1, start_ts, vec![set("app/t", "1")], &[]);
+    let swapped = adoption.run(APP, swap.clone()).await.unwrap();
+    let old_ts = adoption.commit(old.clone()).await.unwrap();
     adoption.pause().await;
     let paused = adoption.routes();
     adoption.switch().await;
     let new = request(2, adoption.now().await, vec![set("app/u", "1")], &[]);
     // A stale node finds this one's record, with another fingerprint than its own.
     let mixed = request(3, adoption.now().await, vec![set("z", "1"), set("app/v", "1")], &[]);
-    let (new_ts, mixed_ts) =
-        (adoption.commit(new.clone()).await.unwrap(), adoption.commit(mixed.clone()).await.unwrap());
+    let new_ts = adoption.commit(new.clone()).await.unwrap();
+    let mixed_ts = adoption.commit(mixed.clone()).await.unwrap();
     assert_eq!(delete_all(&adoption.coordinator, APP).await, 4);
     // A stale node that resent `new` has cleaned up its attempt under the former key.
     let txn = TxnRef { id: new.id, attempt: Attempt { number: 3, coordinator: 0 } };
@@ -72,7 +74,8 @@ async fn a_retry_across_the_switch_applies_once() {
         cause: RollbackCause::Asked,
         role: drover_types::KeyRole::Unchecked,
     };
-    let (kind, observed_version) = (WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback))), Some(paused.version()));
+    let kind = WriteKind::Txn(Box::new(TxnWrite::Rollback(rollback)));
+    let observed_version = Some(paused.version());
     adoption.left().serve_write(WriteOp { kind, observed_version, idempotency: None }, soon()).await.unwrap();
     for is_complete in [false, true] {
         if is_complete {
@@ -104,7 +107,8 @@ async fn a_retry_across_the_switch_applies_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refresh_does_not_validate_a_prefix_that_has_switched() {
     let adoption = Arc::new(Adoption::new("app/").await);
-    let (commit, shared) = (request(1, adoption.now().await, vec![set("z", "1")], &["app/k"]), Arc::clone(&adoption));
+    let commit = request(1, adoption.now().await, vec![set("z", "1")], &["app/k"]);
+    let shared = Arc::clone(&adoption);
     adoption.on_timestamp(move |_| {
         let adoption = Arc::clone(&shared);
         async move {

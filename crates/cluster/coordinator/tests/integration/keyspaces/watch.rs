@@ -116,9 +116,11 @@ async fn a_watch_sees_only_its_keyspace_and_ends_when_keys_leave_without_a_write
     let adoption = Adoption::new("b/").await;
     adoption.pause_and_switch().await;
     adoption.complete().await;
-    let (node, before) = (&adoption.coordinator, adoption.now().await);
+    let node = &adoption.coordinator;
+    let before = adoption.now().await;
     let stale = || adoption.stale_node(&adoption.routes());
-    let (wide, narrow) = (watch(&stale(), DEFAULT, "", None).await, watch(node, DEFAULT, "b/", None).await);
+    let wide = watch(&stale(), DEFAULT, "", None).await;
+    let narrow = watch(node, DEFAULT, "b/", None).await;
     let mut other = watch(node, OTHER, "", None).await.unwrap();
     adoption.set_legacy(true).await;
     let mut skipping = watch(&stale(), DEFAULT, "", None).await.unwrap();
@@ -138,7 +140,8 @@ async fn a_watch_sees_only_its_keyspace_and_ends_when_keys_leave_without_a_write
     }
 
     // No group that this watch reads learns of the change.
-    let (skipping, refusing) = (watch(&stale(), DEFAULT, "b", None).await, stale());
+    let skipping = watch(&stale(), DEFAULT, "b", None).await;
+    let refusing = stale();
     adoption.set_legacy(false).await;
     assert_ends(&adoption, skipping, "returned to it").await;
     let mut forwarded = watch(&refusing, DEFAULT, "b/", None).await.unwrap();
@@ -159,7 +162,8 @@ async fn a_watch_does_not_resume_from_a_time_when_it_skipped_a_prefix_that_has_r
     let forwarding = adoption.routes();
     adoption.set_legacy(true).await;
     adoption.run(APP, put("skipped", "1")).await.unwrap();
-    let (refusing, resolved) = (adoption.routes(), Some(adoption.now().await));
+    let refusing = adoption.routes();
+    let resolved = Some(adoption.now().await);
     adoption.set_legacy(false).await;
     for map in [&adoption.first_map, &forwarding, &refusing, &adoption.routes()] {
         assert_ends(&adoption, watch(&adoption.stale_node(map), DEFAULT, "", resolved).await, "returned to it").await;

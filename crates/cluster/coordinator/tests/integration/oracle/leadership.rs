@@ -54,7 +54,8 @@ async fn time_advances_while_the_clock_is_behind() {
     let (oracle, clock, stop) = oracle(&cluster, leader).await;
     clock.set(ms(0));
     // Further than the estimate runs before the next poll.
-    let (until, goal) = (soon(), oracle.last_issued().unwrap().physical().saturating_add_ms(1_500));
+    let until = soon();
+    let goal = oracle.last_issued().unwrap().physical().saturating_add_ms(1_500);
     while oracle.issue_spaced(1, Spacing::Multiples, None, until).await.map(|issued| issued.first).unwrap().physical()
         < goal
     {

@@ -7,7 +7,8 @@ use super::*;
 impl Fixture {
     /// Adds the default group, whose catalog has the fixture's routes.
     pub async fn with_catalog(mut self) -> Self {
-        let (id, directory) = (GroupId::DEFAULT, self.coordinator.dispatcher().directory());
+        let id = GroupId::DEFAULT;
+        let directory = self.coordinator.dispatcher().directory();
         let group = open(self.dir.path(), id, &self.log, &self.clock, &self.peers, GroupOptions::default()).await;
         start(&group, Vec::new(), directory, &self.stop).await;
         self.groups.insert(id, group);
@@ -30,8 +31,10 @@ impl Fixture {
 
     /// Another coordinator, which keeps `map` until a request waits for a newer one.
     pub fn stale_node(&self, map: &RouteMap) -> Arc<Coordinator> {
-        let (cache, catalog) = (RouteCache::new(map.clone()), self.groups[&GroupId::DEFAULT].fsm().catalog());
-        let (mut wanted, fed) = (cache.wanted(), Arc::downgrade(&cache));
+        let cache = RouteCache::new(map.clone());
+        let catalog = self.groups[&GroupId::DEFAULT].fsm().catalog();
+        let mut wanted = cache.wanted();
+        let fed = Arc::downgrade(&cache);
         tokio::spawn(async move {
             while wanted.changed().await.is_ok()
                 && let Some(cache) = fed.upgrade()

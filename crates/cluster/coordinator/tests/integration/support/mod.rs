@@ -223,11 +223,14 @@ impl Fixture {
             held: watch::Sender::new(false),
             asked: watch::Sender::new(0),
         });
-        let (stop, directory) = (CancellationToken::new(), Arc::new(GroupDirectory::default()));
-        let (mut groups, mut routes) = (BTreeMap::new(), Vec::new());
+        let stop = CancellationToken::new();
+        let directory = Arc::new(GroupDirectory::default());
+        let mut groups = BTreeMap::new();
+        let mut routes = Vec::new();
         for id in [LEFT, RIGHT] {
             let group = open(dir.path(), id, &log, &clock, &peers, group_options.clone()).await;
-            let (route, shard) = (RouteId(id.0), ShardId(id.0));
+            let route = RouteId(id.0);
+            let shard = ShardId(id.0);
             let grant = Grant { interval: side(id), route, shard, acquired_version: CatalogVersion::FIRST };
             start(&group, vec![grant], &directory, &stop).await;
             routes.push(Route { id: route, interval: side(id), group: id, shard, state: RouteState::Active });

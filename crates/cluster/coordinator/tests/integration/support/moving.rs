@@ -61,7 +61,9 @@ impl Fixture {
         for kind in [RowKind::Version, RowKind::Record] {
             let exported = view.export(JOB, armed_at, kind, &[], BUDGET).unwrap();
             assert!(exported.done);
-            let (from, to, rows) = (Bytes::new(), exported.cursor, exported.rows);
+            let from = Bytes::new();
+            let to = exported.cursor;
+            let rows = exported.rows;
             let rows = ChunkRows::Copied { kind, from, to, done: true, rows };
             move_step(self.left(), 1, MoveStep::ImportChunk(Chunk { armed_at, rows, close: None })).await;
         }

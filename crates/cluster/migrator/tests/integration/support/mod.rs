@@ -163,7 +163,8 @@ impl NodeService for LocalService {
     }
 
     async fn write_table(&self, request: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
-        let (group, id) = (self.directory.serving(GroupId(request.group_id))?, decode_id(request.file).unwrap());
+        let group = self.directory.serving(GroupId(request.group_id))?;
+        let id = decode_id(request.file).unwrap();
         if *self.held.borrow() == Held::Lost {
             return Ok(v1::WriteTableResponse { received_bytes: id.bytes });
         }
@@ -253,7 +254,8 @@ impl Fixture {
             PeerPool::new(peer_options, PeerIdentities::open(dir.path().join("peers")).unwrap(), Default::default());
         let now = Timestamp::new(PhysicalMs::new(1_000_000).unwrap(), 1).raw();
         let clock = Arc::new(Clock(AtomicU64::new(now)));
-        let (stop, directory) = (CancellationToken::new(), Arc::new(GroupDirectory::default()));
+        let stop = CancellationToken::new();
+        let directory = Arc::new(GroupDirectory::default());
         let mut groups = BTreeMap::new();
         for id in GROUPS {
             let group = open(dir.path(), id, &log, &clock, &peers).await;
@@ -298,7 +300,9 @@ impl Fixture {
             peers,
             here: Arc::clone(&here) as Arc<dyn NodeService>,
         });
-        let (_stop, _log, _dir) = (stop.drop_guard(), log, dir);
+        let _stop = stop.drop_guard();
+        let _log = log;
+        let _dir = dir;
         let fixture = Self {
             coordinator,
             groups,

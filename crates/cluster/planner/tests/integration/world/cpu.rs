@@ -52,7 +52,8 @@ impl World {
 
     /// The true figures of the nodes that report any.
     pub(super) fn resources(&self) -> BTreeMap<NodeId, v1::NodeResources> {
-        let (demand, served) = (self.demand(), self.served());
+        let demand = self.demand();
+        let served = self.served();
         let reports = self.machines.iter().filter(|_| self.costs.is_some()).map(|(node, machine)| {
             let used = demand.get(node).map_or(0, |need| (*need as f64 * served) as u64);
             let unbatched = used * self.costs.map_or(1, |costs| costs.unbatched);

@@ -10,7 +10,8 @@ use super::World;
 
 impl World {
     pub(super) fn check(&self, action: &Action) {
-        let (rule, policy) = (action.rule, self.catalog.policy());
+        let rule = action.rule;
+        let policy = self.catalog.policy();
         let group = |id| self.catalog.group(id).unwrap();
         let live = |id| group(id).active().into_iter().filter(|node| self.works(group(id), *node)).count();
         if rule >= Rule::Replicas {
@@ -37,7 +38,8 @@ impl World {
                 }
             }
             Step::RemoveReplica { group: id, node } if group(id).active().contains(&node) => {
-                let (voters, works) = (group(id).active().len(), self.works(group(id), node));
+                let voters = group(id).active().len();
+                let works = self.works(group(id), node);
                 assert!(2 * (live(id) - usize::from(works)) > voters - 1, "no majority: {action:?}");
                 assert!(!works || live(id) == voters, "keeps a failed replica instead: {action:?}");
                 let is_spare =

@@ -117,7 +117,8 @@ impl World {
         let settle_ms = self.catalog.settings().unwrap().settle_ms;
         let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
         for (n, node) in nodes.iter().chain(&nodes[..1]).enumerate() {
-            let (store, version) = (StoreId(u128::from(node.0).to_be_bytes()), self.version);
+            let store = StoreId(u128::from(node.0).to_be_bytes());
+            let version = self.version;
             let capabilities = [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into();
             let heartbeat = Heartbeat { node: *node, store, version, capabilities, serving: true };
             self.apply_as("node", if n == nodes.len() { settle_ms } else { 0 }, Kind::Heartbeat(heartbeat));
@@ -131,10 +132,12 @@ impl World {
     }
 
     fn found(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {
-        let (ids, count) = ((1..).map(GroupId).zip(groups), groups.len() - 1);
+        let ids = (1..).map(GroupId).zip(groups);
+        let count = groups.len() - 1;
         let route = |n: usize| {
             let end = if n == count { End::Unbounded } else { End::Key(key(n * KEYS).into()) };
-            let (id, interval) = (n as u64, Interval::new(key((n - 1) * KEYS), end).unwrap());
+            let id = n as u64;
+            let interval = Interval::new(key((n - 1) * KEYS), end).unwrap();
             Route { id: RouteId(id), interval, group: GroupId(id + 1), shard: ShardId(id), state: RouteState::Active }
         };
         let mut world = Self {
@@ -186,8 +189,8 @@ impl World {
     /// Applies a command after advancing catalog time, which otherwise stands still.
     pub fn apply_as(&mut self, actor: &str, after_ms: u64, kind: Kind) {
         self.requests += 1;
-        let (request_id, now) =
-            (RequestId(self.requests.to_be_bytes()), self.catalog.clock().saturating_add_ms(after_ms));
+        let request_id = RequestId(self.requests.to_be_bytes());
+        let now = self.catalog.clock().saturating_add_ms(after_ms);
         let command = CatalogCommand { request_id, actor: actor.to_owned(), now, follower: None, kind };
         self.catalog.apply(&command).unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
     }
@@ -284,7 +287,8 @@ impl World {
     }
 
     pub fn new_term(&mut self) {
-        (self.observations, self.term_began) = (Observations::default(), self.time);
+        self.observations = Observations::default();
+        self.term_began = self.time;
         self.term += 1;
     }
 
@@ -339,7 +343,8 @@ impl World {
 
     /// Runs until the planner has taken one more step of this kind.
     pub fn run_until(&mut self, step: &str) {
-        let (before, end) = (self.count(step), self.time + 120 * MINUTE);
+        let before = self.count(step);
+        let end = self.time + 120 * MINUTE;
         while self.count(step) == before {
             assert!(self.time < end, "no {step}: {:#?}", self.plan());
             self.round();

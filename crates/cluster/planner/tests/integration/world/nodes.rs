@@ -10,7 +10,8 @@ use super::{MINUTE, World};
 impl World {
     /// Lets one interval pass.
     pub fn advance(&mut self) {
-        let (interval, served) = (self.catalog.policy().duration(PolicySetting::Interval), self.served());
+        let interval = self.catalog.policy().duration(PolicySetting::Interval);
+        let served = self.served();
         self.time += interval;
         for (group, share) in self.apply_demand() {
             *self.apply_times.entry(group).or_default() += interval.mul_f64(share * served);

@@ -12,7 +12,8 @@ use super::{GIB, Key, World, key};
 
 impl World {
     pub fn statuses(&mut self) -> Vec<v1::NodeStatus> {
-        let (served, mut resources) = (self.served(), self.resources());
+        let served = self.served();
+        let mut resources = self.resources();
         for spare in resources.values_mut().filter_map(|node| node.cpu_spare_millicores.as_mut()) {
             *spare = *spare * self.rng.random_range(100 - self.noise_percent..=100 + self.noise_percent) / 100;
         }
@@ -84,7 +85,8 @@ impl World {
     fn measure(&self, route: &Route, percent: f64) -> v1::RouteStatistics {
         let range = self.keys_of(&route.interval);
         // Entry `n` has the sums of the route's first `n` keys.
-        let (mut below, mut total) = (Vec::new(), Key { bytes: 0, load: 0 });
+        let mut below = Vec::new();
+        let mut total = Key { bytes: 0, load: 0 };
         let mut hottest = (0, 0);
         for (key, load) in self.keys[range.clone()].iter().zip(self.loads(route)) {
             let load = (load as f64 * percent) as u64 / 100;

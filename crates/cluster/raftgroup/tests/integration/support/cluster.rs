@@ -64,13 +64,15 @@ impl Links {
 
     /// A poll over a cut link neither returns nor fails.
     fn poll(self: &Arc<Self>, from: u64, to: u64) -> oneshot::Receiver<VoteCount> {
-        let (links, (mut answer, count)) = (Arc::clone(self), oneshot::channel());
+        let links = Arc::clone(self);
+        let (mut answer, count) = oneshot::channel();
         tokio::spawn(async move {
             if links.cut.lock().get(&(from.min(to), from.max(to))) == Some(&false) {
                 return answer.closed().await;
             }
             links.delivered.fetch_add(1, Ordering::SeqCst);
-            let (count, delay) = (links.vote_count(to), *links.delay.lock());
+            let count = links.vote_count(to);
+            let delay = *links.delay.lock();
             tokio::time::sleep(delay).await;
             if let Some(count) = count {
                 let _ = answer.send(count);
@@ -134,7 +136,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let (term, count) = (request.vote.leader_id.term, self.links.vote_count(self.to));
+        let term = request.vote.leader_id.term;
+        let count = self.links.vote_count(self.to);
         let result = self.call(&option, async |raft| raft.append_entries(request).await).await?;
         if let (Ok(_), Some(count)) = (&result, count) {
             self.acknowledgements.record(NodeId(self.to), term, count);
@@ -211,7 +214,9 @@ impl Cluster {
     /// Founds a group of `size` replicas, and waits until all have applied the first leader's entries.
     pub async fn found(size: u64, options: GroupOptions) -> Self {
         let options = GroupOptions { housekeeping_interval: Duration::from_secs(3_600), ..options };
-        let (script, links, replicas) = (Script::new(), Arc::default(), BTreeMap::new());
+        let script = Script::new();
+        let links = Arc::default();
+        let replicas = BTreeMap::new();
         let suspended_ms = Arc::default();
         let mut cluster = Self { script, dir: tempfile::tempdir().unwrap(), options, links, replicas, suspended_ms };
         for id in 1..=size {
@@ -229,7 +234,8 @@ impl Cluster {
         let dir = self.dir.path().join(id.to_string());
         let (log, disk) = drover_raftlog::gate::open(&create_dir(&dir).join("log"), LogOptions::default()).unwrap();
         let (state_machine, fsm) = open_state(&dir, GROUP).await;
-        let (links, acknowledgements) = (Arc::clone(&self.links), Arc::<Acknowledgements>::default());
+        let links = Arc::clone(&self.links);
+        let acknowledgements = Arc::<Acknowledgements>::default();
         let factory = Factory { from: id, links: Arc::clone(&links), acknowledgements: Arc::clone(&acknowledgements) };
         self.links.votes.lock().insert(id, log.votes());
         let group = open_group(GroupParts {

@@ -93,7 +93,8 @@ impl TimestampSource for Source {
     }
 
     fn timestamps(&self, count: u32, _deadline: Instant) -> BoxFuture<'static, Result<Timestamp, NodeError>> {
-        let (script, number) = (Arc::clone(&self.0), self.0.requests());
+        let script = Arc::clone(&self.0);
+        let number = self.0.requests();
         script.requests.send_modify(|requests| *requests += 1);
         let mut held = script.held.subscribe();
         async move {
@@ -130,7 +131,8 @@ pub fn soon() -> Instant {
 /// Opens the state machine in `dir`, retrying until a stopped replica has released it. openraft's shutdown does not
 /// wait for the apply task.
 async fn open_state(dir: &Path, group: GroupId) -> (FsmStateMachine, FsmHandle) {
-    let (env, deadline) = (StoreEnv::new(StoreEnvOptions::default()).unwrap(), soon());
+    let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
+    let deadline = soon();
     loop {
         let error = match FsmStateMachine::open(env.clone(), &dir.join("state"), group) {
             Ok(opened) => return opened,

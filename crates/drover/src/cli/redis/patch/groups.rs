@@ -38,11 +38,13 @@ impl Patch<'_> {
 
     /// Patches all but the pending entries, and returns the groups' names.
     pub(super) async fn groups(&mut self) -> Result<Vec<Bytes>> {
-        let (key, mut writes) = (self.key, Vec::new());
+        let key = self.key;
+        let mut writes = Vec::new();
         let groups = self.named(Side::Source, None).await?;
         let mut copies = self.named(Side::Target, None).await?;
         for (name, group) in &groups {
-            let (mut copied, wanted) = (BTreeMap::new(), position(name, group)?);
+            let mut copied = BTreeMap::new();
+            let wanted = position(name, group)?;
             if let Some(copy) = copies.remove(name) {
                 copied = self.named(Side::Target, Some(name)).await?;
                 writes.extend((position(name, &copy)? != wanted).then(|| key.command("XGROUP SETID", wanted)));
@@ -104,10 +106,14 @@ impl Patch<'_> {
         let range = words([format_id(start), format_id(*end), PAGE_ENTRIES.to_string()]);
         let read = self.key.command("XPENDING", [vec![group.clone()], range].concat());
         let replies = self.read_all(side, &[words(["TIME"]), read, words(["TIME"])]).await?;
-        let (before, after, mut page) = (time_ms(&replies[0])?, time_ms(&replies[2])?, BTreeMap::new());
+        let before = time_ms(&replies[0])?;
+        let after = time_ms(&replies[2])?;
+        let mut page = BTreeMap::new();
         for entry in items(&replies[1])? {
             let [id, consumer, idle, count] = items(entry)? else { return Err(unexpected().into()) };
-            let (consumer, idle, count) = (bulk(consumer)?, integer(idle)?, integer(count)?);
+            let consumer = bulk(consumer)?;
+            let idle = integer(idle)?;
+            let count = integer(count)?;
             page.insert(
                 stream_id(id)?,
                 Delivery { consumer, count, earliest_ms: before - idle, latest_ms: after - idle },

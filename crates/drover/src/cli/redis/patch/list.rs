@@ -44,7 +44,9 @@ impl Patch<'_> {
     /// Trims the copy to an anchor, and adds about `budget` elements at most. Returns whether there was an anchor.
     /// The source's positions are expected to be `offset` higher.
     async fn extend(&mut self, end: End, offset: i64, mut budget: i64) -> Result<bool> {
-        let (last, mut dropped, mut count) = (self.length(Side::Target, "LLEN").await? - 1, 0, FIRST_COUNT);
+        let last = self.length(Side::Target, "LLEN").await? - 1;
+        let mut dropped = 0;
+        let mut count = FIRST_COUNT;
         let mut next = None;
         while next.is_none() && dropped <= last {
             let anchor = self.element(Side::Target, end, last - dropped).await?;
@@ -61,7 +63,8 @@ impl Patch<'_> {
             && let Some(anchor) = elements.last()
         {
             let largest = elements.iter().map(Reply::memory_bytes).max().unwrap_or(1);
-            let (verb, mut pushes) = (if end == End::Right { "RPUSH" } else { "LPUSH" }, Vec::new());
+            let verb = if end == End::Right { "RPUSH" } else { "LPUSH" };
+            let mut pushes = Vec::new();
             for chunk in elements.chunks((MAX_PIECE_BYTES / largest).max(1)) {
                 pushes.push(self.key.command(verb, bulks(chunk)?));
             }
@@ -93,7 +96,8 @@ impl Patch<'_> {
                 return Ok(Some((found, window.split_off((found - first) as usize + 1))));
             }
             let length = self.length(Side::Source, "LLEN").await?;
-            let (rank, limit) = (if end == End::Right { "-1" } else { "1" }, (length - at).max(0) + MAX_SHIFT);
+            let rank = if end == End::Right { "-1" } else { "1" };
+            let limit = (length - at).max(0) + MAX_SHIFT;
             let args = [vec![bulk(anchor)?], words(["RANK", rank, "MAXLEN", &limit.to_string()])].concat();
             let Reply::Integer(index) = self.get(Side::Source, "LPOS", args).await? else { return Ok(None) };
             at = if end == End::Right { index } else { (length - 1 - index).max(0) };

@@ -15,7 +15,8 @@ use crate::cli::redis::reply::{bulks, field, format_id, integer, items, pair, pa
 impl Patch<'_> {
     pub(super) async fn stream(&mut self) -> Result<()> {
         let info = self.get(Side::Source, "XINFO STREAM", Vec::new()).await?;
-        let (length, last) = (integer(field(&info, "length")?)?, stream_id(field(&info, "last-generated-id")?)?);
+        let length = integer(field(&info, "length")?)?;
+        let last = stream_id(field(&info, "last-generated-id")?)?;
         let copied = self.open_stream(last).await?;
         let groups = self.groups().await?;
         self.append(&groups, copied, last).await?;
@@ -53,7 +54,8 @@ impl Patch<'_> {
         let mut count = FIRST_COUNT;
         while copied < last {
             let range = words([&format_id(copied + 1), &format_id(last), "COUNT", &count.to_string()]);
-            let (page, mut entries) = (self.get(Side::Source, "XRANGE", range).await?, BTreeMap::new());
+            let page = self.get(Side::Source, "XRANGE", range).await?;
+            let mut entries = BTreeMap::new();
             for entry in items(&page)? {
                 let [id, fields] = pair(entry)?;
                 entries.insert(stream_id(id)?, bulks(items(fields)?)?);
@@ -66,7 +68,8 @@ impl Patch<'_> {
             }
             let add = |(id, fields)| self.key.command("XADD", [words([format_id(id)]), fields].concat());
             self.write(&entries.into_iter().filter(|(id, _)| *id <= end).map(add).collect::<Vec<_>>()).await?;
-            (copied, count) = (end, next_count(count, page.memory_bytes()));
+            copied = end;
+            count = next_count(count, page.memory_bytes());
         }
         Ok(())
     }

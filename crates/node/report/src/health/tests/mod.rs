@@ -69,7 +69,10 @@ impl Observation {
     }
 
     fn down(self, id: usize) -> Self {
-        self.node(id, |node| (node.error, node.replicas) = ("refused".into(), Vec::new()))
+        self.node(id, |node| {
+            node.error = "refused".into();
+            node.replicas = Vec::new();
+        })
     }
 
     fn cut_off(mut self, id: usize) -> Self {
@@ -136,7 +139,8 @@ impl Observation {
 fn check(verdict: Verdict, table: &[(Observation, &[ProblemKind], &str)]) {
     for (row, (observed, kinds, part)) in table.iter().enumerate() {
         let health = assess(observed);
-        let (found, text): (Vec<_>, _) = (health.problems.iter().map(|one| one.kind).collect(), format!("{health:?}"));
+        let found: Vec<_> = health.problems.iter().map(|one| one.kind).collect();
+        let text: _ = format!("{health:?}");
         assert_eq!((health.verdict, &found[..]), (verdict, *kinds), "row {row}: {text}");
         assert_eq!(text.contains(part.trim_start_matches('!')), !part.starts_with('!'), "row {row}, {part}: {text}");
     }
@@ -162,7 +166,9 @@ fn risks_are_warnings_in_a_healthy_cluster() {
 
 #[test]
 fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() {
-    let deposed = |one: &mut ReplicaStatus| (one.role, one.term, one.leader) = (Role::Leader.into(), 1, 3);
+    let deposed = |one: &mut ReplicaStatus| one.role = Role::Leader.into();
+    one.term = 1;
+    one.leader = 3;
     check(
         Degraded,
         &[
@@ -399,14 +405,20 @@ fn a_port_degrades_the_cluster_only_if_it_fails_its_clients_unintentionally() {
 
 #[test]
 fn a_damaged_replica_does_not_count_as_verified() {
-    let observed = nodes(3).replica(1, |one| (one.verified_unix_ms, one.verify_by_unix_ms) = (NOW - HOUR, NOW));
+    let observed = nodes(3).replica(1, |one| {
+        one.verified_unix_ms = NOW - HOUR;
+        one.verify_by_unix_ms = NOW;
+    });
     let health = assess(&observed.replica(1, |one| one.damage = "a bad block".to_owned()));
     assert_eq!(health.verified_line().unwrap(), "verified: 0 of 1 replicas so far");
 }
 
 #[test]
 fn an_overdue_verification_is_a_warning() {
-    let observed = nodes(3).replica(1, |one| (one.verified_unix_ms, one.verify_by_unix_ms) = (NOW - HOUR, NOW));
+    let observed = nodes(3).replica(1, |one| {
+        one.verified_unix_ms = NOW - HOUR;
+        one.verify_by_unix_ms = NOW;
+    });
     let health = assess(&observed.replica(3, |one| one.verify_by_unix_ms = NOW - 1));
     assert_eq!(health.verified_line().unwrap(), "verified: 1 of 2 replicas since 2027-01-15T07:00:00Z");
     assert_eq!((health.verdict, health.warnings.len()), (Healthy, 1));
@@ -423,7 +435,8 @@ fn the_nodes_that_lack_a_revocation_are_named() {
     ] {
         let mut observation = nodes(3);
         for (node, (id, count)) in observation.nodes.iter_mut().zip(reports) {
-            (node.revocations_id, node.revocations) = (id.repeat(16), count);
+            node.revocations_id = id.repeat(16);
+            node.revocations = count;
         }
         let warnings = assess(&observation).warnings;
         assert!(warnings[0].contains(&format!("still works on {lacking};")), "{warnings:?}");

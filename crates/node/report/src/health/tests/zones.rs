@@ -17,7 +17,8 @@ fn zoned(letters: &str, voters: &[u64]) -> Observation {
 
 #[test]
 fn each_zone_that_a_majority_needs_has_a_warning_with_its_remedy() {
-    let (three, five) = (&[1, 2, 3][..], &[1, 2, 3, 4, 5][..]);
+    let three = &[1, 2, 3][..];
+    let five = &[1, 2, 3, 4, 5][..];
     for (observed, summary, needed, remedy) in [
         (zoned("aaa", three), "any one node", "", ""),
         (zoned("aa ", three), "any one node", "", ""),

@@ -25,9 +25,11 @@ const MAX_READ_BYTES: usize = 16 << 20;
 const DUPLICATES: &str = "Provided list of item keys contains duplicates";
 
 pub(crate) async fn batch_get_item(db: &Database, call: &Call) -> Result<Reply> {
-    let (tables, meter) = (call.params().required_object("RequestItems")?.members(), Meter::new(call.params())?);
+    let tables = call.params().required_object("RequestItems")?.members();
+    let meter = Meter::new(call.params())?;
     check_count(tables.len(), "requestItems", MAX_KEYS)?;
-    let (mut parts, mut requested) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut requested = Vec::new();
     for (name, part) in tables {
         let part = Params::of(part, "a member of RequestItems")?;
         let keys = part.list("Keys")?.ok_or_else(|| Error::missing("Keys"))?;
@@ -65,7 +67,8 @@ pub(crate) async fn batch_get_item(db: &Database, call: &Call) -> Result<Reply> 
 }
 
 pub(crate) async fn batch_write_item(db: &Database, call: &Call) -> Result<Reply> {
-    let (tables, meter) = (call.params().required_object("RequestItems")?, Meter::new(call.params())?);
+    let tables = call.params().required_object("RequestItems")?;
+    let meter = Meter::new(call.params())?;
     check_count(tables.members().len(), "requestItems", MAX_WRITES)?;
     let mut requested = Vec::new();
     for name in tables.members().keys() {
@@ -103,11 +106,15 @@ async fn write_in_chunks(
     changes: &[Arc<Change>],
     mut meter: Meter,
 ) -> Result<(usize, Meter)> {
-    let (mut written, mut chunk_len) = (0, changes.len());
+    let mut written = 0;
+    let mut chunk_len = changes.len();
     while let Some(chunk) = changes[written..].chunks(chunk_len).next() {
         let (leases, rows): (Vec<_>, _) = chunk.iter().map(|change| (change.table.clone(), change.row.clone())).unzip();
         match db.run(call, &leases, Vec::new(), rows, Chunk { changes: chunk.to_vec(), meter: meter.clone() }).await {
-            Ok(done) => (written, meter) = (written + chunk.len(), done.output),
+            Ok(done) => {
+                written += chunk.len();
+                meter = done.output;
+            }
             Err(error) => match error.cause() {
                 Some(cause) if cause.is_unknown() => return Err(error),
                 Some(cause) if cause.reason == Reason::BatchTooLarge && chunk.len() > 1 => chunk_len = chunk.len() / 2,

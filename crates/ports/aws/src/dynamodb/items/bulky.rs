@@ -164,7 +164,8 @@ mod tests {
         let item =
             r#"{ "b": {"L": [{"NULL": true}, {"M": {}}, {"L": []}], "x": [null, 1, -1, 1e0]}, "a": {"S": "\u0031,"} }"#;
         let entry = |item: Json| json!({"Put": {"Item": item, "TableName": "t"}, "Other": 1});
-        let (as_text, tree) = (entry(item.into()), entry(item.parse().unwrap()));
+        let as_text = entry(item.into());
+        let tree = entry(item.parse().unwrap());
         assert_eq!(restored(&as_text).get().parse::<Json>().unwrap(), tree);
         assert_eq!(canonical(&as_text).unwrap(), tree.to_string().into_bytes());
     }

@@ -71,7 +71,8 @@ impl Meter {
             };
             let [(old_row, before), (new_row, after)] = [old, new].map(|item| item.and_then(entry).unzip());
             if before != after {
-                let (before, after) = (units(before.as_ref()), units(after.as_ref()));
+                let before = units(before.as_ref());
+                let after = units(after.as_ref());
                 self.add(table, Some(index), if old_row == new_row { before.max(after) } else { before + after });
             }
         }

@@ -147,7 +147,8 @@ impl Change {
         rate: f64,
     ) -> drover_kit::adapter::Result<Result<Applied, Failure>> {
         let stored = row.map(item_of).transpose()?;
-        let (old, action) = (stored.as_ref(), &self.action);
+        let old = stored.as_ref();
+        let action = &self.action;
         if parts.condition.as_ref().is_some_and(|condition| !condition.matches(old.unwrap_or(&Item::new()))) {
             return Ok(Err(Failure::Condition(old.filter(|_| parts.returns_on_failure).map(text))));
         }
@@ -171,7 +172,8 @@ impl Change {
 
     /// Returns the result of an update, and the return values of any action.
     fn evaluate(&self, parts: &Parts, old: Option<&Item>) -> Result<(Option<Item>, Option<Text>)> {
-        let (Action { kind, returns, .. }, Parts { item: key, update, .. }) = (&self.action, parts);
+        let Action { kind, returns, .. } = &self.action;
+        let Parts { item: key, update, .. } = parts;
         if old.is_none() && update.as_ref().is_some_and(Update::only_removes) {
             return Ok((None, None));
         }

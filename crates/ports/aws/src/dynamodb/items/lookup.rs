@@ -27,7 +27,8 @@ pub(super) struct Lookup {
 
 impl Lookup {
     pub async fn parse(db: &Database, call: &Call, params: Params<'_>, rate: f64) -> Result<Self> {
-        let (key, projection) = (request::item(params, "Key")?, request::projection(params)?.map(Arc::new));
+        let key = request::item(params, "Key")?;
+        let projection = request::projection(params)?.map(Arc::new);
         let table = db.table(call, params.required_string("TableName")?, Access::Read).await?;
         Ok(Self { row: row_of_key(&table, &key)?, table, projection, rate })
     }
@@ -60,12 +61,16 @@ impl Lookups {
 impl Command<Found> for Lookups {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, drover_kit::adapter::Result<Found>> {
         Box::pin(async move {
-            let (mut items, mut meter, mut item_bytes, mut json_bytes) = (Vec::new(), self.meter.clone(), 0, 0);
+            let mut items = Vec::new();
+            let mut meter = self.meter.clone();
+            let mut item_bytes = 0;
+            let mut json_bytes = 0;
             for lookup in &self.lookups {
                 let savepoint = txn.savepoint();
                 let (item, bytes) = lookup.render(txn.get(&lookup.row).await?)?;
                 txn.release(savepoint);
-                (item_bytes, json_bytes) = (item_bytes + bytes, json_bytes + bytes_of(item.as_ref()));
+                item_bytes += bytes;
+                json_bytes += bytes_of(item.as_ref());
                 // Always return the first item. Its JSON alone can exceed the limit, and the client would then retry it
                 // forever.
                 if !items.is_empty() && (item_bytes > self.max_item_bytes || json_bytes > self.max_json_bytes) {

@@ -64,7 +64,8 @@ struct Page {
 impl Command<Reply> for PageRead {
     fn run<'a>(&'a self, txn: &'a mut Txn) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let (mut page, mut meter) = (Page::default(), self.meter.clone());
+            let mut page = Page::default();
+            let mut meter = self.meter.clone();
             let cursor = self.fill(txn, &mut page, &mut meter).await?;
             meter.read(&self.table, self.index.as_ref(), page.entry_bytes, self.rate);
             Ok(Response::default()
@@ -152,8 +153,10 @@ impl PageRead {
     }
 
     fn evaluate(&self, row: &Row, fetched: Option<&Row>, page: &mut Page, meter: &mut Meter) -> Result<()> {
-        let (entry, fetched) = (item_of(row)?, fetched.map(item_of).transpose()?);
-        let (entry_bytes, fetched_bytes) = (item_size(&entry), fetched.as_ref().map(item_size));
+        let entry = item_of(row)?;
+        let fetched = fetched.map(item_of).transpose()?;
+        let entry_bytes = item_size(&entry);
+        let fetched_bytes = fetched.as_ref().map(item_size);
         if let Some(bytes) = fetched_bytes {
             meter.read(&self.table, None, bytes, self.rate);
         }

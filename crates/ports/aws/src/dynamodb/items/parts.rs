@@ -62,7 +62,8 @@ impl Parts {
     }
 
     fn parse(kind: Kind, params: Params<'_>) -> Result<Self> {
-        let (mut parts, mut expressions) = (Self::of_item(kind, params)?, Expressions::of(params)?);
+        let mut parts = Self::of_item(kind, params)?;
+        let mut expressions = Expressions::of(params)?;
         if kind == Kind::Update {
             parts.update = expressions.update()?;
         }

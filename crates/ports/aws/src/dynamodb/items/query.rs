@@ -30,7 +30,8 @@ const OUTSIDE_SEGMENT: &str = "The provided starting key is invalid: it belongs 
 pub(crate) async fn read_page(db: &Database, call: &Call, parse: fn(Params<'_>) -> Result<Search>) -> Result<Reply> {
     // Charge for the decoded expression values, which a filter keeps for the whole read. The port has charged only for
     // their text.
-    let (memory, text_bytes) = (call.session.memory(), bulky::text_bytes(call.params()));
+    let memory = call.session.memory();
+    let text_bytes = bulky::text_bytes(call.params());
     let decoded_bytes = (text_bytes > 0).then(|| (DECODED_FACTOR * text_bytes).min(memory.request_capacity() / 2));
     let _charge = decoded_bytes.map(|bytes| memory.receive(bytes)).transpose()?;
     let search = parse(call.params())?;
@@ -92,7 +93,8 @@ impl Search {
             }
         };
         if let Some(cursor) = params.get("ExclusiveStartKey") {
-            let (whole, cursor) = (range.ok_or_else(|| Error::validation(outside))?, item_from_json(cursor)?);
+            let whole = range.ok_or_else(|| Error::validation(outside))?;
+            let cursor = item_from_json(cursor)?;
             range = Order { table: &table, index, reverse }.resume(&whole, &cursor, outside)?;
         }
         Ok(PageRead {

@@ -60,7 +60,8 @@ impl Selection {
             return Ok(false);
         }
         let wanted = self.projection.iter().flat_map(Projection::attributes);
-        let (name, mut missing) = (&index.name, Vec::from_iter(wanted.filter(|name| !table.projects(index, name))));
+        let mut missing = Vec::from_iter(wanted.filter(|name| !table.projects(index, name)));
+        let name = &index.name;
         missing.dedup();
         if !index.is_global {
             let mut tested = self.filter.iter().flat_map(Condition::attributes);

@@ -21,7 +21,8 @@ pub(crate) async fn get_item(db: &Database, call: &Call) -> Result<Reply> {
 }
 
 pub(crate) async fn write_item(db: &Database, call: &Call, kind: Kind) -> Result<Reply> {
-    let (action, mut meter) = (parse(kind, call.params())?, Meter::new(call.params())?);
+    let action = parse(kind, call.params())?;
+    let mut meter = Meter::new(call.params())?;
     let change = action.resolve(db, call, call.params().required_string("TableName")?).await?;
     let is_blind = kind == Kind::Put && change.action.access() == Access::Write && change.table.indexes.is_empty();
     if is_blind && let LazyParts::Decoded(Parts { item, .. }) = change.action.parts {
@@ -31,7 +32,8 @@ pub(crate) async fn write_item(db: &Database, call: &Call, kind: Kind) -> Result
         db.put(call, &change.table, change.row, item).await?;
         return Ok(Response::default().with_optional("ConsumedCapacity", meter.single()).finish());
     }
-    let (leases, rows) = ([change.table.clone()], vec![change.row.clone()]);
+    let leases = [change.table.clone()];
+    let rows = vec![change.row.clone()];
     Box::pin(db.run(call, &leases, Vec::new(), rows, SingleWrite { change, meter })).await?.output
 }
 

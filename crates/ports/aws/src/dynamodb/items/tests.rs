@@ -219,7 +219,8 @@ fn invalid_queries_say_what_is_wrong() {
 
 #[test]
 fn an_update_creates_its_item_and_returns_the_requested_values() {
-    let (mut fixture, counter) = (Fixture::with([]), |n| json!({"n": {"N": n}}));
+    let mut fixture = Fixture::with([]);
+    let counter = |n| json!({"n": {"N": n}});
     for (returns, expected) in [
         ("UPDATED_OLD", Json::Null),
         ("UPDATED_OLD", counter("1")),
@@ -272,7 +273,8 @@ fn a_token_belongs_to_one_user_and_one_request_for_ten_minutes() {
 
 #[test]
 fn an_update_that_only_removes_creates_no_item() {
-    let (mut table, key) = (Fixture::with([]), json!({"pk": {"S": "a"}, "sk": {"S": "1"}}));
+    let mut table = Fixture::with([]);
+    let key = json!({"pk": {"S": "a"}, "sk": {"S": "1"}});
     for expression in ["REMOVE a", "REMOVE a.b[0], c"] {
         let input = json!({"Key": key, "UpdateExpression": expression, "ReturnValues": "ALL_NEW"});
         assert_eq!(table.write(Kind::Update, input).unwrap(), json!({}));

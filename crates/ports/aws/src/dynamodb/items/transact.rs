@@ -23,7 +23,9 @@ const MAX_TOKEN_CHARS: usize = 36;
 const DUPLICATES: &str = "Transaction request cannot include multiple operations on one item";
 
 pub(crate) async fn transact_get_items(db: &Database, call: &Call) -> Result<Reply> {
-    let (entries, meter, mut lookups) = (entries(call.params())?, Meter::new(call.params())?, Vec::new());
+    let entries = entries(call.params())?;
+    let meter = Meter::new(call.params())?;
+    let mut lookups = Vec::new();
     for entry in entries {
         let get = Params::of(entry, "a member of TransactItems")?.required_object("Get")?;
         lookups.push(Lookup::parse(db, call, get, TRANSACTION_RATE).await?);
@@ -46,7 +48,9 @@ pub(crate) async fn transact_write_items(db: &Database, call: &Call) -> Result<R
     }
     let transaction =
         Transaction::new(call.params(), call.session.caller().name().unwrap_or_default(), changes).await?;
-    let (mut leases, mut reads, mut writes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut leases = Vec::new();
+    let mut reads = Vec::new();
+    let mut writes = Vec::new();
     for Change { table, row, action, .. } in &transaction.changes {
         leases.push(table.clone());
         if action.kind == Kind::Check { reads.push(row.clone()) } else { writes.push(row.clone()) }
@@ -68,7 +72,8 @@ pub(super) fn parse_actions(params: Params<'_>) -> Result<Vec<(&str, Action)>> {
         ("Update", Kind::Update, "UpdateExpression"),
         ("Delete", Kind::Delete, "Key"),
     ];
-    let (mut actions, mut bytes) = (Vec::new(), 0);
+    let mut actions = Vec::new();
+    let mut bytes = 0;
     for entry in entries(params)? {
         let entry = Params::of(entry, "a member of TransactItems")?;
         let mut present = KINDS.into_iter().filter(|(name, ..)| entry.get(name).is_some());
@@ -98,7 +103,8 @@ pub(super) struct Transaction {
 impl Transaction {
     pub async fn new(params: Params<'_>, user: &str, changes: Vec<Change>) -> Result<Self> {
         check_distinct(changes.iter().map(|change| &change.row), DUPLICATES)?;
-        let (token, entries) = (params.string("ClientRequestToken")?, entries(params)?);
+        let token = params.string("ClientRequestToken")?;
+        let entries = entries(params)?;
         if let Some(token) = token {
             check_length(&token, token.chars().count(), "clientRequestToken", 1..=MAX_TOKEN_CHARS)?;
         }
@@ -114,7 +120,9 @@ impl Transaction {
 
     /// Evaluates every action, even after a failure, because each gets its own cancellation reason.
     async fn apply(&self, txn: &mut Txn) -> drover_kit::adapter::Result<Result<Reply>> {
-        let (mut meter, mut failures, mut bytes) = (self.meter.clone(), Vec::new(), 0);
+        let mut meter = self.meter.clone();
+        let mut failures = Vec::new();
+        let mut bytes = 0;
         for change in &self.changes {
             let outcome = change.apply(txn, &mut meter, TRANSACTION_RATE).await?;
             bytes += outcome.as_ref().map_or(0, |applied| applied.bytes);

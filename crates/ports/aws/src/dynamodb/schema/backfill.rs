@@ -55,7 +55,8 @@ impl Step {
         let range =
             Interval::new(start.clone(), items.end().clone()).map_err(|_| errors::corrupt("backfill position"))?;
         let (page, rest) = txn.page(range, false, self.max_items).await?;
-        let (mut next, mut bytes) = (rest.map(|rest| rest.start().clone()), 0);
+        let mut next = rest.map(|rest| rest.start().clone());
+        let mut bytes = 0;
         for (key, row) in page {
             if bytes >= STEP_BYTES {
                 next = Some(key);

@@ -111,7 +111,8 @@ impl Command<Attempt> for Change {
 
 /// Describes the changes to the settings that protect a table's items or delete them.
 fn changed_safeguards(old: &Table, new: &Table) -> Option<String> {
-    let (before, after) = (&old.protections, &new.protections);
+    let before = &old.protections;
+    let after = &new.protections;
     let settings = [
         ("deletion protection", old.is_protected != new.is_protected, new.is_protected),
         ("time to live", old.ttl.attribute != new.ttl.attribute, new.ttl.attribute.is_some()),

@@ -116,7 +116,8 @@ impl Keyspace {
 
 #[test]
 fn a_change_waits_for_a_whole_lease_within_one_suspension() {
-    let (mut keyspace, mut delete) = (Keyspace::new(), change(Effect::Deletion, |_| {}));
+    let mut keyspace = Keyspace::new();
+    let mut delete = change(Effect::Deletion, |_| {});
     assert!(!keyspace.attempt(&mut delete));
     assert_eq!(keyspace.lease().end(), None);
     keyspace.pass(2 * LEASE_MS);
@@ -139,8 +140,10 @@ fn a_change_waits_for_a_whole_lease_within_one_suspension() {
 fn indexes_and_expiries_match_the_items_in_any_order_of_changes_steps_and_leased_writes() {
     let mut completed = 0;
     for seed in 0..30 {
-        let (mut keyspace, mut rng) = (Keyspace::new(), StdRng::seed_from_u64(seed));
-        let (mut lease, mut changes) = (keyspace.lease(), Vec::new());
+        let mut keyspace = Keyspace::new();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut lease = keyspace.lease();
+        let mut changes = Vec::new();
         for _ in 0..300 {
             match rng.random_range(0..50) {
                 0 => changes.push(change(Effect::Schema, if rng.random() { add_index } else { toggle_ttl })),

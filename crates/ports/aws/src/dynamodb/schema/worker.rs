@@ -75,7 +75,8 @@ async fn tasks(db: &Database) -> Result<HashSet<(Bytes, Bytes)>> {
 }
 
 async fn work(db: &Database) {
-    let (mut running, mut active) = (FuturesUnordered::new(), HashSet::new());
+    let mut running = FuturesUnordered::new();
+    let mut active = HashSet::new();
     loop {
         while active.len() < MAX_TABLES
             && let Some(name) = db.pending_tables.pop_except(&active)
@@ -106,7 +107,8 @@ async fn finish(db: &Database, name: &str) -> Result<()> {
         let started = Instant::now();
         match step.commit(db).await {
             Ok(Progress::More(stamp)) => {
-                (step.after, step.max_items) = (Some(stamp), STEP_ITEMS.min(step.max_items * 2));
+                step.after = Some(stamp);
+                step.max_items = STEP_ITEMS.min(step.max_items * 2);
                 // Pause for as long as the step took, to leave capacity for clients, but not so long that the task
                 // looks abandoned.
                 sleep(started.elapsed().min(POLL_INTERVAL / 4)).await;

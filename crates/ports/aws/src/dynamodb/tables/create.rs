@@ -63,6 +63,7 @@ fn check_all_used(table: &Table, types: &keys::Types<'_>) -> Result<()> {
             "Number of attributes in KeySchema does not exactly match number of attributes defined in AttributeDefinitions",
         ));
     }
-    let (all, used) = (keys::list(types.keys().copied()), keys::list(used));
+    let all = keys::list(types.keys().copied());
+    let used = keys::list(used);
     Err(invalid(format_args!("Some AttributeDefinitions are not used. AttributeDefinitions: {all}, keys used: {used}")))
 }

@@ -26,7 +26,8 @@ pub(super) fn description(table: &Table, sizes: &[Size], call: &Call) -> Value {
 
 pub(super) fn without_protections(table: &Table, sizes: &[Size], region: &str) -> Value {
     let size = |place: usize| sizes.get(place).copied().unwrap_or_default();
-    let (arn, attributes) = (arn(region, &table.name), table.key_attributes());
+    let arn = arn(region, &table.name);
+    let attributes = table.key_attributes();
     let types = attributes.iter().map(|key| json!({"AttributeName": key.name, "AttributeType": key.type_name}));
     let id = format!("{:016x}", table.generation);
     let mut description = json!({

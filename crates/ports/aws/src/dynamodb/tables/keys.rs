@@ -42,7 +42,9 @@ pub(super) fn types(params: Params<'_>) -> Result<Types<'_>> {
 
 /// The names in a key schema, and how many of them form the partition key.
 fn key_names<'a>(params: Params<'a>, path: &str, max_per_part: usize) -> Result<(Vec<&'a str>, usize)> {
-    let (mut names, mut roles, mut shown) = (Vec::new(), Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut roles = Vec::new();
+    let mut shown = Vec::new();
     for (element, number) in params.required_objects("KeySchema")?.into_iter().zip(1..=2 * max_per_part + 1) {
         let path = |member| format!("{path}.{number}.member.{member}");
         let name = attribute_name(element.required_string("AttributeName")?, &path("attributeName"))?;
@@ -114,8 +116,8 @@ pub(super) fn add_index<'a>(
 fn included(projection: Params<'_>, path: &str) -> Result<Option<Vec<String>>> {
     let kind = projection.string("ProjectionType")?.ok_or_else(|| invalid("Unknown ProjectionType: null"))?;
     one_of(kind, &format!("{path}.projectionType"), &["ALL", "INCLUDE", "KEYS_ONLY"])?;
-    let (names, path) =
-        (projection.strings("NonKeyAttributes")?.unwrap_or_default(), format!("{path}.nonKeyAttributes"));
+    let names = projection.strings("NonKeyAttributes")?.unwrap_or_default();
+    let path = format!("{path}.nonKeyAttributes");
     match (kind, names.is_empty()) {
         ("ALL", true) => Ok(None),
         ("KEYS_ONLY", true) | ("INCLUDE", false) => {

@@ -16,10 +16,13 @@ pub(crate) async fn list_tables(db: &Database, call: &Call) -> Result<Reply> {
     let limit = integer(call.params(), "Limit", 1..=MAX_NAMES)?.unwrap_or(MAX_NAMES) as usize;
     let start = call.params().string("ExclusiveStartTableName")?;
     let start = start.map_or(Ok(""), |name| check_name(name, "exclusiveStartTableName"))?;
-    let (rights, keyspace) = (call.session.caller().refreshed_permissions().await?, db.store.attachment().id());
+    let rights = call.session.caller().refreshed_permissions().await?;
+    let keyspace = db.store.attachment().id();
     let range = after(&rows::definition_key(start));
     let job = Job::from_fn(Vec::new(), Vec::new(), move |txn| {
-        let (rights, mut rest, mut names) = (rights.clone(), range.clone(), Vec::new());
+        let rights = rights.clone();
+        let mut rest = range.clone();
+        let mut names = Vec::new();
         Box::pin(async move {
             while let Some(range) = rest.take().filter(|_| names.len() <= limit) {
                 let (name, next) = first_table(txn, range).await?;

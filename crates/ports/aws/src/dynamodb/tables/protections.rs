@@ -111,7 +111,8 @@ pub(crate) async fn get_resource_policy(db: &Database, call: &Call) -> Result<Re
 }
 
 pub(crate) async fn put_resource_policy(db: &Database, call: &Call) -> Result<Reply> {
-    let (name, policy) = (writable(db, call, "ResourceArn").await?, call.params().required_string("Policy")?);
+    let name = writable(db, call, "ResourceArn").await?;
+    let policy = call.params().required_string("Policy")?;
     call.echo.admit_policy(policy).map_err(|error| refusal(call, &error, ""))?;
     replace_policy(db, call, name, Some(policy.into())).await?;
     Ok(json!({"RevisionId": revision(policy)}).into())

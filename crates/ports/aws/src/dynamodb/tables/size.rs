@@ -35,7 +35,8 @@ pub(super) struct Size {
 
 /// The size of the table, followed by those of its indexes. Empty if the caller may not read the items.
 pub(super) async fn measure(db: &Database, call: &Call, table: &Table, snapshot: Option<Timestamp>) -> Vec<Size> {
-    let (keyspace, all) = (db.store.attachment().id(), rows::all_of(&table.name));
+    let keyspace = db.store.attachment().id();
+    let all = rows::all_of(&table.name);
     if !call.session.caller().current_permissions().is_ok_and(|rights| rights.keys.of(keyspace).read.covers(&all)) {
         return Vec::new();
     }
@@ -83,8 +84,10 @@ struct Tally<'a> {
 
 impl<'a> Tally<'a> {
     fn new(table: &'a Table, index: Option<&Index>) -> Self {
-        let (prefix, is_index) = (table.prefix(index), index.is_some());
-        let (prefix_bytes, unread) = (prefix.len(), Some(Interval::prefix(prefix)));
+        let prefix = table.prefix(index);
+        let is_index = index.is_some();
+        let prefix_bytes = prefix.len();
+        let unread = Some(Interval::prefix(prefix));
         let sampled_in_index = vec![0; if is_index { 0 } else { table.indexes.len() }];
         let (pages_left, page_rows) = if is_index { INDEX_PAGES } else { ITEM_PAGES };
         Self {
@@ -168,7 +171,8 @@ mod tests {
     fn count(table: &Table, partitions: u32, items: u32) -> Tally<'_> {
         let prefixes = (0..partitions).map(|n| table.partition_prefix(None, [&Value::S(n.to_string())]).unwrap());
         let rows = prefixes.flat_map(|prefix| (0..items).map(move |n| [&prefix[..], &n.to_be_bytes()].concat()));
-        let (rows, mut tally) = (std::collections::BTreeSet::from_iter(rows), Tally::new(table, None));
+        let rows = std::collections::BTreeSet::from_iter(rows);
+        let mut tally = Tally::new(table, None);
         for _ in 1..ITEM_PAGES.0 {
             let Some(unread) = tally.unread.clone() else { break };
             let mut rest = rows.iter().filter(|row| unread.contains(row));
@@ -195,7 +199,8 @@ mod tests {
 
     #[test]
     fn a_large_index_gets_its_share_of_the_table_but_no_less_than_was_counted() {
-        let (table, sample) = (example(), Size { items: 10, bytes: 40_000 });
+        let table = example();
+        let sample = Size { items: 10, bytes: 40_000 };
         for (share, expected) in [(5, 200), (0, 30)] {
             let items = Tally { sample, sampled_in_index: vec![share], ..count(&table, 400, 1) };
             let index = Tally { sample, counted: 30, ..Tally::new(&table, table.indexes.first()) };

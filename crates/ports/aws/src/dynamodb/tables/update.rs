@@ -29,7 +29,8 @@ pub(crate) async fn update_table(db: &Database, call: &Call) -> Result<Reply> {
     if serde_json::to_writer(vec![0u8; MAX_REQUEST_BYTES].as_mut_slice(), &call.body).is_err() {
         return Err(Error::validation(format!("An UpdateTable request can have at most {MAX_REQUEST_BYTES} bytes")));
     }
-    let (body, echo) = (call.body.clone(), call.echo);
+    let body = call.body.clone();
+    let echo = call.echo;
     let table = alter(db, call, name, move |table| update(table, Params::new(&body), echo)).await?;
     let sizes = size::measure(db, call, &table, None).await;
     Ok(json!({"TableDescription": description(&table, &sizes, call)}).into())

@@ -31,7 +31,9 @@ struct Tables;
 impl View for Tables {
     fn list<'a>(&'a self, snapshot: &'a Snapshot, rows: Interval, limit: usize) -> BoxFuture<'a, Result<Page<Object>>> {
         Box::pin(async move {
-            let (mut txn, mut rest, mut objects) = (snapshot.txn(), Some(rows), Vec::new());
+            let mut txn = snapshot.txn();
+            let mut rest = Some(rows);
+            let mut objects = Vec::new();
             for _ in 0..limit.min(PAGE_NAMES) {
                 let Some(range) = rest.take() else { break };
                 let (name, later) = scan::first_name(&mut [&mut txn], range).await?;
@@ -124,7 +126,8 @@ fn describe(table: &Table) -> Object {
 async fn items(txn: &mut Txn, table: &Table, cursor: Option<Bytes>, limit: usize) -> Result<Page<ObjectEntry>> {
     let range = resume(&Interval::prefix(table.prefix(None)), cursor)?;
     let (rows, rest) = txn.page(range, false, limit).await?;
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
     for (key, row) in rows {
         // Limit the page by the size of its JSON, which can be much larger than the rows.
         if bytes >= PAGE_BYTES {

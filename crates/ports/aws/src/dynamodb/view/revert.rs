@@ -48,8 +48,10 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     pairs.retain(|_, [old, later]| value(old) != value(later) || old.is_some() && !revert.is_in_place());
 
     let name = valid_name(&revert.new_name(&name))?.to_owned();
-    let (definition_key, at_cutoff) = (rows::definition_key(&name), compared.filter(|_| revert.is_in_place()));
-    let (items, is_first) = (pairs.into_iter().collect(), position.start.is_empty());
+    let definition_key = rows::definition_key(&name);
+    let at_cutoff = compared.filter(|_| revert.is_in_place());
+    let items = pairs.into_iter().collect();
+    let is_first = position.start.is_empty();
     let batch = Batch { revert: revert.clone(), old: table, at_cutoff, name, items, is_first, next };
     let (reports, next) = revert.commit(Job::new(vec![definition_key], Vec::new(), batch)).await?;
     Ok((reports, position.cursor(next)))
@@ -143,7 +145,8 @@ impl Batch {
         table: &Table,
         reports: &mut Vec<RevertedObject>,
     ) -> Result<Option<Bytes>> {
-        let (copies, mut bytes) = (table.indexes.len() + 1, 0);
+        let copies = table.indexes.len() + 1;
+        let mut bytes = 0;
         for chunk in self.items.chunks(CHUNK_ITEMS) {
             let keys: Vec<_> = chunk.iter().map(|(suffix, _)| row_in(table, suffix)).collect();
             let states = txn.peek_since(&keys, self.revert.target.at).await?;

@@ -120,7 +120,8 @@ impl KeyQuery {
                 KeyTest::Equal(value) => value.encode_key(&mut prefix)?,
                 KeyTest::Prefix(value) => value.encode_key_prefix(&mut prefix)?,
                 KeyTest::Range(low, high) => {
-                    let (start, end) = (extend(&prefix, low)?, extend(&prefix, high)?);
+                    let start = extend(&prefix, low)?;
+                    let end = extend(&prefix, high)?;
                     return Ok((
                         if matches!(low, Excluded(_)) { successor(start) } else { start },
                         if matches!(high, Excluded(_)) { end } else { successor(end) },

@@ -146,7 +146,8 @@ impl<T: ?Sized> Bindings<T> {
         if unused.is_empty() {
             return Ok(());
         }
-        let (parameter, keys) = (self.parameter, unused.join(", "));
+        let parameter = self.parameter;
+        let keys = unused.join(", ");
         Err(invalid(if any_expression {
             format!("Value provided in {parameter} unused in expressions: keys: {{{}}}", excerpt(&keys))
         } else {

@@ -40,7 +40,8 @@ pub(super) fn check_disjoint(paths: Vec<&Path>) -> Result<()> {
     let mut order: Vec<usize> = (0..paths.len()).collect();
     order.sort_by_key(|&position| paths[position]);
     for pair in order.windows(2) {
-        let (one, two) = (paths[pair[0].min(pair[1])], paths[pair[0].max(pair[1])]);
+        let one = paths[pair[0].min(pair[1])];
+        let two = paths[pair[0].max(pair[1])];
         if one.attribute != two.attribute {
             continue;
         }
@@ -69,7 +70,8 @@ fn subtree(leaves: &[(&Path, &Value)], depth: usize) -> Value {
     if path.steps.len() == depth {
         return value.clone();
     }
-    let (mut map, mut list) = (Item::new(), Vec::new());
+    let mut map = Item::new();
+    let mut list = Vec::new();
     for leaves in leaves.chunk_by(|(a, _), (b, _)| a.steps[depth] == b.steps[depth]) {
         let child = subtree(leaves, depth + 1);
         match &leaves[0].0.steps[depth] {

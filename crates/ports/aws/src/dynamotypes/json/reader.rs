@@ -114,7 +114,9 @@ impl Reader<'_> {
         parse: fn(&str) -> Result<T, Error>,
         if_empty: &str,
     ) -> Result<BTreeSet<T>, A::Error> {
-        let (mut set, mut shown, mut has_duplicates) = (BTreeSet::new(), Vec::new(), false);
+        let mut set = BTreeSet::new();
+        let mut shown = Vec::new();
+        let mut has_duplicates = false;
         while let Some(Value::S(text)) = input.next_element_seed(Self { shape: Shape::S, ..self })? {
             self.spend(usize::from(!text.is_empty()))?;
             has_duplicates |= !set.insert(self.check(parse(&text))?);

@@ -89,7 +89,8 @@ proptest! {
         let mut placeholders = Placeholders::new(None, Some(&json!({":x": x, ":y": y})))?;
         for test in tests {
             let query = placeholders.key_condition(&format!("p = :x AND {test}"))?.resolve(&["p"], &["a", "b"])?;
-            let ((start, end), filter) = (query.bounds(b"p\xff")?, placeholders.filter(&test)?);
+            let (start, end) = query.bounds(b"p\xff")?;
+            let filter = placeholders.filter(&test)?;
             for (first, suffix) in [(&x, &b""[..]), (&x, b"\xff\xff"), (&y, b"\0")] {
                 let row = [&b"p\xff"[..], &key(first), &key(&stored), suffix].concat();
                 let item = Item::from([("a".into(), first.clone()), ("b".into(), stored.clone())]);

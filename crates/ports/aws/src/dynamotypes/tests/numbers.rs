@@ -59,7 +59,8 @@ proptest! {
     #[test]
     fn numbers_agree_with_scaled_integers(a: i64, b: i64, zeros in [0..18u32, 0..18u32], scale in -130..80) {
         prop_assert_eq!(number(&format!("{a}e-1")).floor_i64(), Some(a.div_euclid(10)));
-        let (a, b) = (i128::from(a) * 10i128.pow(zeros[0]), i128::from(b) * 10i128.pow(zeros[1]));
+        let a = i128::from(a) * 10i128.pow(zeros[0]);
+        let b = i128::from(b) * 10i128.pow(zeros[1]);
         let scaled = |integer: i128| number(&format!("{integer}e{scale}"));
         prop_assert_eq!(scaled(a).plus(scaled(b)), Ok(scaled(a + b)));
         prop_assert_eq!(scaled(a).minus(scaled(b)), Ok(scaled(a - b)));

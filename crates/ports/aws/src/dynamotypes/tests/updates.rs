@@ -89,7 +89,9 @@ proptest! {
     #[test]
     fn list_indexes_refer_to_the_old_list(actions in proptest::array::uniform6(0..5usize)) {
         let Value::L(old) = &sample()["l"] else { unreachable!() };
-        let (mut set, mut remove, mut expected) = (String::new(), String::new(), Vec::new());
+        let mut set = String::new();
+        let mut remove = String::new();
+        let mut expected = Vec::new();
         for (index, action) in actions.into_iter().enumerate() {
             match action {
                 0..3 => {

@@ -49,7 +49,8 @@ impl Results {
             }
             Err(error) if error.cause().is_some() => return Err(error),
             Err(error) => {
-                let (code, message) = (error.query_code(), error.message());
+                let code = error.query_code();
+                let message = error.message();
                 self.failed.push(json!({"Id": id, "SenderFault": true, "Code": code, "Message": message}));
             }
         }

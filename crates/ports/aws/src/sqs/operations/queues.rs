@@ -17,7 +17,8 @@ const COUNTS: [&str; 3] =
     ["ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible", "ApproximateNumberOfMessagesDelayed"];
 
 pub(super) async fn create(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
-    let (name, params) = (request.queue()?, request.params());
+    let name = request.queue()?;
+    let params = request.params();
     let attributes = params.string_map("Attributes")?.unwrap_or_default();
     if name.is_fifo() != attributes.iter().any(|(key, value)| *key == "FifoQueue" && value.eq_ignore_ascii_case("true"))
     {

@@ -22,7 +22,8 @@ const MAX_NAMES: usize = 256;
 
 pub(super) async fn run(txn: &mut Txn, request: &Request, progress: &Progress) -> Result<Step> {
     let mut queue = Queue::open(txn, request.queue()?).await?;
-    let (params, settings) = (request.params(), &queue.meta.settings);
+    let params = request.params();
+    let settings = &queue.meta.settings;
     let wanted = bounded(params, "MaxNumberOfMessages", 1..=MAX_MESSAGES as u64)?.unwrap_or(1) as usize;
     let timeout_s = bounded(params, "VisibilityTimeout", VISIBILITY_S)?.unwrap_or(settings.visibility_s);
     let wait_ms = bounded(params, "WaitTimeSeconds", WAIT_S)?.unwrap_or(settings.wait_s) * 1000;

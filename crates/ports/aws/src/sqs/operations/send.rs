@@ -71,7 +71,8 @@ fn parse(txn: &mut Txn, request: &Request, params: Params) -> Result<Message> {
 }
 
 async fn send(txn: &mut Txn, queue: &mut Queue, mut message: Message, params: Params<'_>) -> Result<Value> {
-    let (settings, is_fifo) = (&queue.meta.settings, queue.name.is_fifo());
+    let settings = &queue.meta.settings;
+    let is_fifo = queue.name.is_fifo();
     if message.bytes() as u64 > settings.max_message_bytes {
         return Err(Error::validation(format!(
             "One or more parameters are invalid. Reason: Message must be shorter than {} bytes.",

@@ -31,7 +31,8 @@ pub(super) async fn remove(txn: &mut Txn, request: &Request, _: &Progress) -> Re
 
 pub(super) async fn list(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
     let queue = Queue::open(txn, request.queue()?).await?;
-    let (tags, mut response) = (read(txn, &queue).await?, json!({}));
+    let tags = read(txn, &queue).await?;
+    let mut response = json!({});
     add_map(&mut response, "Tags", tags.into_iter().map(|(key, value)| (key, value.into())).collect());
     Ok(Step::Reply(response))
 }

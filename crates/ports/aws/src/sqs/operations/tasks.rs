@@ -60,7 +60,8 @@ pub(super) async fn list(txn: &mut Txn, request: &Request, _: &Progress) -> Resu
 }
 
 pub(super) async fn cancel(txn: &mut Txn, request: &Request, _: &Progress) -> Result<Step> {
-    let (queue, wanted) = (source(txn, request).await?, request.params().required_string("TaskHandle")?);
+    let queue = source(txn, request).await?;
+    let wanted = request.params().required_string("TaskHandle")?;
     let mut tasks = queue.tasks(txn).await?;
     let task = tasks.iter_mut().find(|task| handle(&queue, task) == wanted);
     let task = task.ok_or_else(|| error::no_resource("TaskHandle"))?;

@@ -69,7 +69,8 @@ impl Queue {
     pub async fn depth(&self, txn: &mut Txn) -> Result<Depth> {
         let mut counter = MessageCounter::new(txn, self);
         let exact = counter.step(txn).await?;
-        let (is_exact, first) = (exact.is_some(), counter.first);
+        let is_exact = exact.is_some();
+        let first = counter.first;
         let counts = exact.unwrap_or_else(|| counter.estimate());
         let mut age_ms = is_exact.then_some(0);
         if first < self.meta.next {
@@ -83,7 +84,8 @@ impl Queue {
 
 impl MessageCounter {
     pub fn new(txn: &Txn, queue: &Queue) -> Self {
-        let (at_ms, next) = (now_ms(txn), queue.meta.next);
+        let at_ms = now_ms(txn);
+        let next = queue.meta.next;
         let kinds = if queue.name.is_fifo() { [Kind::Groups; 2] } else { [Kind::Backlog, Kind::Hidden] };
         let ranges =
             [queue.due_rows(queue.meta.floor, at_ms), queue.due_rows(Due::after(at_ms), queue.meta.ceiling_ms)];
@@ -107,7 +109,8 @@ impl MessageCounter {
             for (key, row) in rows {
                 match kind {
                     Kind::Backlog | Kind::Hidden => {
-                        let (due, was_delivered) = (self.keys.due_at(&key), rows::decode::<bool>(&row.value)?);
+                        let due = self.keys.due_at(&key);
+                        let was_delivered = rows::decode::<bool>(&row.value)?;
                         self.add_message(due.at_ms, was_delivered);
                         self.first = self.first.min(due.sequence);
                         self.newest =
@@ -145,7 +148,8 @@ impl MessageCounter {
     }
 
     fn add_group(&mut self, group: &Group) {
-        (self.first, self.grouped) = (self.first.min(group.first), self.grouped + group.count);
+        self.first = self.first.min(group.first);
+        self.grouped += group.count;
         self.in_flight += group.held.iter().filter(|(_, until_ms)| *until_ms > self.at_ms).count() as u64;
         if (group.delayed_until_ms..group.first_expiry_ms).contains(&self.at_ms) {
             self.total += group.count;

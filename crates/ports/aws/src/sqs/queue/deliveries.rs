@@ -55,7 +55,8 @@ impl Queue {
     }
 
     async fn hide(&mut self, txn: &mut Txn, receipt: Receipt, delivery: &mut Delivery, timeout_s: u64) -> Result<()> {
-        let (sequence, until_ms) = (receipt.sequence, now_ms(txn) + timeout_s * 1000);
+        let sequence = receipt.sequence;
+        let until_ms = now_ms(txn) + timeout_s * 1000;
         if let Some(id) = &delivery.group {
             let mut group = self.group(txn, id).await?;
             // The handle is stale if the timeout has ended and another consumer has since received earlier messages of

@@ -33,8 +33,10 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub fn new(txn: &mut Txn, name: Name, settings: Settings) -> Self {
-        let (generation, now) = (Generation(digest::random(txn)), now_ms(txn));
-        let (next, floor) = (Sequence(1), Due::after(now));
+        let generation = Generation(digest::random(txn));
+        let now = now_ms(txn);
+        let next = Sequence(1);
+        let floor = Due::after(now);
         Self::of(
             name,
             QueueMeta { generation, next, floor, ceiling_ms: 0, created_ms: now, modified_ms: now, settings },

@@ -44,7 +44,8 @@ impl Queue {
     /// Runs one step of a queue's task. Returns `None` if the task has ended, is being run by another node, or is
     /// blocked by a message that is not visible.
     pub async fn continue_task(txn: &mut Txn, name: Name, stamp: Option<Token>) -> Result<Option<NextStep>> {
-        let (marker, now) = (rows::moving_key(&name), now_ms(txn));
+        let marker = rows::moving_key(&name);
+        let now = now_ms(txn);
         let queue = Self::find(txn, name).await?;
         let mut tasks = if let Some(queue) = &queue { queue.tasks(txn).await? } else { Vec::new() };
         let Some((mut queue, task)) = queue.zip(tasks.first_mut().filter(|task| task.is_running())) else {
@@ -65,7 +66,9 @@ impl Queue {
         }
         let wait_ms = task.rate.map_or(0, |rate| (moved * 1000).div_ceil(rate.max(1)));
         let stamp = Token(digest::random(txn));
-        (task.moved, task.stamp, task.next_ms) = (task.moved + moved, Some(stamp), now + wait_ms);
+        task.moved += moved;
+        task.stamp = Some(stamp);
+        task.next_ms = now + wait_ms;
         queue.save_tasks(txn, tasks)?;
         Ok(Some(NextStep { stamp, wait_ms }))
     }
@@ -126,7 +129,8 @@ impl Move<'_> {
 
     /// Removes a message from the source. Returns false if the task must wait for it, or has failed.
     async fn take(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence) -> Result<bool> {
-        let (now, keys) = (now_ms(txn), self.source.keys.clone());
+        let now = now_ms(txn);
+        let keys = self.source.keys.clone();
         let body = txn.peek(&keys.body(sequence)).await?.ok_or_else(error::damaged)?.value;
         let message: Message = rows::decode(&body)?;
         let group = message.group.as_ref().filter(|_| self.source.name.is_fifo());
@@ -187,7 +191,8 @@ impl Move<'_> {
             txn.peek_many(&groups).await?;
         }
         for (index, message) in self.messages {
-            let (id, earlier) = (digest::random(txn), rows::EarlierReceives(0));
+            let id = digest::random(txn);
+            let earlier = rows::EarlierReceives(0);
             let message = Message { id, sent_ms: now_ms(txn), source: None, earlier, ..message };
             let target = &mut self.targets[index];
             target.append(txn, &message, target.meta.settings.delay_s).await?;

@@ -47,7 +47,8 @@ impl<'a> Receive<'a> {
     /// Returns `None` if nothing is due. An empty list means that the receive has only passed tombstones, dead letters or
     /// postponed messages, and should run again. Saves the queue.
     pub async fn run(mut self, txn: &mut Txn) -> Result<Option<Vec<Received>>> {
-        let (now, floor) = (now_ms(txn), self.queue.meta.floor);
+        let now = now_ms(txn);
+        let floor = self.queue.meta.floor;
         let Some(range) = self.queue.due_rows(floor, now) else { return Ok(None) };
         let (rows, rest) = txn.page(range, false, MAX_MESSAGES).await?;
         let is_idle = rows.is_empty() && rest.is_none();
@@ -92,13 +93,15 @@ impl<'a> Receive<'a> {
 
     /// Takes the first messages of a group, and blocks it while they are in flight.
     async fn take_group(&mut self, txn: &mut Txn, mut group: Group) -> Result<()> {
-        let (now, keys) = (now_ms(txn), self.queue.keys.clone());
+        let now = now_ms(txn);
+        let keys = self.queue.keys.clone();
         let (members, rest) = txn.page(keys.members(&group), false, MAX_MESSAGES).await?;
         // The first message that is not taken, and when it becomes available.
         let mut next = rest.map(|rest| (keys.member_at(&group.id, rest.start()), now));
         let mut earlier = std::mem::take(&mut group.held);
         for (key, row) in members {
-            let (sequence, delayed_ms) = (keys.member_at(&group.id, &key), rows::decode::<u64>(&row.value)?);
+            let sequence = keys.member_at(&group.id, &key);
+            let delayed_ms = rows::decode::<u64>(&row.value)?;
             let available_ms = earlier.iter().find(|(held, _)| *held == sequence).map_or(delayed_ms, |held| held.1);
             // A message that expires no longer blocks the next.
             let expiry_ms = rows::expiry_ms(&row)?;
@@ -138,7 +141,8 @@ impl<'a> Receive<'a> {
         let mut found = txn.peek_many(if may_have_delivery { &keys } else { &keys[..1] }).await?.into_iter();
         let body = found.next().flatten().ok_or_else(error::damaged)?;
         let previous = found.next().flatten().map(|row| rows::decode::<Delivery>(&row.value)).transpose()?;
-        let (message, expiry_ms) = (rows::decode::<Message>(&body.value)?, rows::expiry_ms(&body)?);
+        let message = rows::decode::<Message>(&body.value)?;
+        let expiry_ms = rows::expiry_ms(&body)?;
         self.bytes += body.value.len();
 
         let now = now_ms(txn);
@@ -161,7 +165,8 @@ impl<'a> Receive<'a> {
             self.move_to(txn, target, message, count).await?;
             return Ok(None);
         }
-        let (token, until_ms) = (Token(digest::random(txn)), now + self.timeout_s * 1000);
+        let token = Token(digest::random(txn));
+        let until_ms = now + self.timeout_s * 1000;
         let group = message.group.clone().filter(|_| self.queue.name.is_fifo());
         let delivery =
             Delivery { token, count: count + 1, first_received_ms, received_ms: now, until_ms, expiry_ms, group };
@@ -177,7 +182,8 @@ impl<'a> Receive<'a> {
         message.earlier.0 += receives;
         message.source = Some(self.queue.name.as_str().into());
         if target.name.is_fifo() {
-            (message.sent_ms, message.deduplication_id) = (now_ms(txn), Some(digest::uuid(message.id)));
+            message.sent_ms = now_ms(txn);
+            message.deduplication_id = Some(digest::uuid(message.id));
         }
         target.append(txn, &message, 0).await?;
         target.save(txn)

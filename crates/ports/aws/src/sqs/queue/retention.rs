@@ -88,7 +88,8 @@ impl Queue {
     /// Rewrites all rows of one message with its new expiry. `found` is the due row's key if the queue is standard and
     /// the message has no delivery.
     async fn update_expiry(&mut self, txn: &mut Txn, found: &Bytes, sequence: Sequence, body: Row) -> Result<()> {
-        let (message, old_ms) = (rows::decode::<Message>(&body.value)?, rows::expiry_ms(&body)?);
+        let message = rows::decode::<Message>(&body.value)?;
+        let old_ms = rows::expiry_ms(&body)?;
         let retention_ms = self.meta.settings.retention_s * 1000;
         let mut expiry_ms = message.sent_ms + retention_ms;
         if message.source.is_some() && !self.name.is_fifo() {
@@ -109,7 +110,8 @@ impl Queue {
             let due = until_ms.map_or_else(|| self.keys.due_at(found), |at_ms| Due { at_ms, sequence });
             return self.schedule(txn, due, &until_ms.is_some(), expiry_ms);
         };
-        let (member, mut group) = (self.keys.member(&id, sequence), self.group(txn, &id).await?);
+        let member = self.keys.member(&id, sequence);
+        let mut group = self.group(txn, &id).await?;
         let delayed_ms = rows::read::<u64>(txn, &member).await?.ok_or_else(error::damaged)?;
         rows::write(txn, member, &delayed_ms, expiry_ms)?;
         group.first_expiry_ms = group.first_expiry_ms.min(expiry_ms);

@@ -33,7 +33,8 @@ fn metadata_and_tags_keep_their_bytes() {
         allowed_sources: Some(Sources { all: false, arns: vec!["s".into()] }),
         ..Settings::default()
     };
-    let (generation, next) = (GENERATION, Sequence(300));
+    let generation = GENERATION;
+    let next = Sequence(300);
     assert_golden(
         QueueMeta { generation, next, floor: DUE, ceiling_ms: 4, created_ms: 5, modified_ms: 6, settings },
         VALUES[0],
@@ -43,7 +44,8 @@ fn metadata_and_tags_keep_their_bytes() {
 
 #[test]
 fn the_values_of_a_generation_keep_their_bytes() {
-    let (id, group) = (*b"0123456789abcdef", Some("g".to_owned()));
+    let id = *b"0123456789abcdef";
+    let group = Some("g".to_owned());
     let message = Message {
         id,
         sent_ms: 2,
@@ -102,7 +104,9 @@ fn tasks_keep_their_keys_and_bytes() {
 
 #[test]
 fn keys_keep_their_bytes_and_the_sweeper_finds_their_generation() {
-    let (keys, meta, prefix) = (Keys::new(&queue(), GENERATION), "q\0\x01", "q\0\x01g12345678");
+    let keys = Keys::new(&queue(), GENERATION);
+    let meta = "q\0\x01";
+    let prefix = "q\0\x01g12345678";
     for (key, suffix) in [
         (keys.body(Sequence(3)), "b\0\0\0\0\0\0\0\x03"),
         (keys.delivery(Sequence(3)), "s\0\0\0\0\0\0\0\x03"),
@@ -141,7 +145,8 @@ proptest! {
         at_ms in 1..4u64,
         sequence in 0..6u64,
     ) {
-        let (keys, row) = (Keys::new(&queue(), GENERATION), Due { at_ms, sequence: Sequence(sequence) });
+        let keys = Keys::new(&queue(), GENERATION);
+        let row = Due { at_ms, sequence: Sequence(sequence) };
         let key = keys.due(DUE);
         let boundary = [&key[..key.len() - 16 + kept], &tail].concat();
         let floor: Due = decode(&encode(&keys.due_at(&boundary))).unwrap();

@@ -85,7 +85,8 @@ pub(super) async fn execute(store: &Arc<Store>) {
 
 fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<ForwardedCommand> {
     let Input { operation, body, region, is_idle, is_parked } = Input::decode(input).ok()?;
-    let (operation, body) = (operations::find(&operation)?, serde_json::from_slice(&body).ok()?);
+    let operation = operations::find(&operation)?;
+    let body = serde_json::from_slice(&body).ok()?;
     let user = (user.clone(), user.caller().current_permissions().ok()?);
     let driver = Driver::new(store, user, operation, body, (String::new(), region), Environment::default()).ok()?;
     let progress = if is_idle { Progress::Idle } else { Progress::Start };

@@ -64,7 +64,8 @@ impl Service for Sqs {
 
     fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (store, sweep) = (&self.store, Sweep(&self.store));
+            let store = &self.store;
+            let sweep = Sweep(&self.store);
             tokio::join!(store.sweep(&sweep), forward::execute(store), mover::run(store, &self.task_started));
         })
     }
@@ -106,10 +107,12 @@ impl Driver {
         (endpoint, region): (String, String),
         environment: Environment,
     ) -> Result<Self> {
-        let (keyspace, kept) = (store.attachment().id(), Arc::clone(&rights));
+        let keyspace = store.attachment().id();
+        let kept = Arc::clone(&rights);
         let may_write = Box::new(move |name: &Name| kept.keys.of(keyspace).write.covers(&rows::queue_range(name)));
         let may_list = Box::new(move |name: &Name| {
-            let (grants, range) = (rights.keys.of(keyspace), rows::queue_range(name));
+            let grants = rights.keys.of(keyspace);
+            let range = rows::queue_range(name);
             grants.read.covers(&range) || grants.write.covers(&range)
         });
         let sender = user.caller().name().unwrap_or_default().to_owned();

@@ -28,7 +28,9 @@ pub(super) async fn run(store: &Arc<Store>, started: &Notify) {
         sources(store).await.inspect_err(failed).unwrap_or_default()
     };
     let steps = &Semaphore::new(MAX_STEPS);
-    let (mut polling, mut running, mut active) = (Box::pin(poll()), FuturesUnordered::new(), Vec::<Name>::new());
+    let mut polling = Box::pin(poll());
+    let mut running = FuturesUnordered::new();
+    let mut active = Vec::<Name>::new();
     loop {
         tokio::select! {
             mut names = &mut polling => {
@@ -51,7 +53,8 @@ async fn sources(store: &Arc<Store>) -> Result<Vec<Name>> {
 async fn drive(store: &Arc<Store>, steps: &Semaphore, name: Name) -> Name {
     let mut stamp = None;
     loop {
-        let (permit, started) = (steps.acquire().await, Instant::now());
+        let permit = steps.acquire().await;
+        let started = Instant::now();
         let next = step(store, name.clone(), stamp).await.unwrap_or_else(|error| {
             tracing::info!(queue = name.as_str(), %error, "a message move task was interrupted, and will continue");
             None

@@ -54,7 +54,8 @@ impl Model {
                 free.remove(free.iter().position(|index| message["Body"] == self.entries[*index].body).unwrap());
             assert!(!free.iter().any(|other| *other < index && self.are_ordered(*other, index)));
             self.deliveries.push(message.clone());
-            (self.entries[index].hidden_until, self.entries[index].delivery) = (self.now + timeout, message);
+            self.entries[index].hidden_until = self.now + timeout;
+            self.entries[index].delivery = message;
         }
     }
 

@@ -26,8 +26,10 @@ pub fn report_backlogs(keyspace: ServedKeyspace, limit: usize, per_queue: bool) 
 }
 
 async fn sample(attachment: &Attachment, limit: usize, per_queue: bool) -> Result<Backlogs> {
-    let (session, mut backlogs) = (attachment.background(), Backlogs::default());
-    let (at, mut rest) = (session.next_timestamp(None).await?, Some(SQS.rows(&Interval::all())));
+    let session = attachment.background();
+    let mut backlogs = Backlogs::default();
+    let at = session.next_timestamp(None).await?;
+    let mut rest = Some(SQS.rows(&Interval::all()));
     while let Some(range) = rest {
         let mut txn = Txn::past(attachment, &session, at);
         let (name, later) = scan::first_name(&mut [&mut txn], range).await?;

@@ -34,7 +34,9 @@ struct Queues;
 impl View for Queues {
     fn list<'a>(&'a self, snapshot: &'a Snapshot, rows: Interval, limit: usize) -> Call<'a, Page<Object>> {
         call(async move {
-            let (mut rest, mut objects, mut messages) = (Some(rows), Vec::new(), 0);
+            let mut rest = Some(rows);
+            let mut objects = Vec::new();
+            let mut messages = 0;
             for _ in 0..limit.min(PAGE_NAMES) {
                 let Some(range) = rest.take_if(|_| messages < PAGE_MESSAGES) else { break };
                 let mut txn = snapshot.txn();
@@ -61,7 +63,8 @@ impl View for Queues {
         call(async move {
             let mut txn = snapshot.txn();
             let Some(queue) = find(&mut txn, &name).await? else { return Ok(None) };
-            let (depth, all) = (queue.depth(&mut txn).await?, Interval::prefix(queue.keys.body_prefix()));
+            let depth = queue.depth(&mut txn).await?;
+            let all = Interval::prefix(queue.keys.body_prefix());
             // An exact count has found the first message, so start there and skip the tombstones before it.
             let first = queue.keys.body(if depth.is_exact { depth.first } else { Sequence(0) });
             let range = resume(&all, cursor.or(Some(first)))?;
@@ -110,7 +113,8 @@ fn describe(queue: &Queue, depth: &Depth) -> Object {
     attributes.extend(depth.age_ms.map(|ms| attribute("oldest_age_seconds", ms / 1000)));
     attributes
         .extend(queue.meta.settings.dead_letter_queue().map(|name| attribute("dead_letter_queue", name.as_str())));
-    let (name, length) = (queue.name.as_str().to_owned().into(), depth.is_exact.then(|| depth.total()));
+    let name = queue.name.as_str().to_owned().into();
+    let length = depth.is_exact.then(|| depth.total());
     Object { name, kind: "queue".into(), length, attributes, ..Object::default() }
 }
 

@@ -27,7 +27,8 @@ const CONSUMED: &str = "the message was deleted by a consumer, moved or expired;
 
 pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<RevertedObject>> {
     let mut later = if revert.is_in_place() { revert.target.clone() } else { revert.old.clone() };
-    let (mut old, mut txn) = (revert.old.txn(), later.txn());
+    let mut old = revert.old.txn();
+    let mut txn = later.txn();
     let position = Position::find(&mut [&mut old, &mut txn], &SQS.rows(&revert.names), cursor).await?;
     let name = position.name.clone().unwrap_or_default();
     let Some(queue) = find(&mut old, &name).await? else {
@@ -56,7 +57,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     let found = old.peek_many(&keys).await?;
     let attributes = keys.into_iter().zip(found).filter_map(|(key, row)| Some((key, row?.value))).collect();
 
-    let (meta, is_first) = (rows::meta_key(&target), position.start.is_empty());
+    let meta = rows::meta_key(&target);
+    let is_first = position.start.is_empty();
     let batch = Batch { revert: revert.clone(), old: queue, attributes, target, at_cutoff, messages, is_first, next };
     let (reports, next) = revert.commit(Job::new(Vec::new(), vec![meta], batch)).await?;
     Ok((reports, position.cursor(next)))
@@ -70,7 +72,8 @@ async fn generation(keyspace: &Snapshot, at: Timestamp, name: &Name) -> Result<O
 /// The last timestamp before the queue was purged or deleted. A generation is never reused, so a binary search over
 /// snapshots finds it.
 async fn before_purge(revert: &Revert, old: &Queue) -> Result<Timestamp> {
-    let (mut live, mut dead) = (revert.old.at.raw(), revert.target.at.raw());
+    let mut live = revert.old.at.raw();
+    let mut dead = revert.target.at.raw();
     while live + 1 < dead {
         let middle = live.midpoint(dead);
         match generation(&revert.old, Timestamp::from_raw(middle), &old.name).await? == Some(old.meta.generation) {
@@ -144,8 +147,12 @@ impl Batch {
     }
 
     async fn write(&self, txn: &mut Txn, mut queue: Queue) -> Result<Page<RevertedObject>> {
-        let (is_copy, is_unpurged) = (self.revert.rename.is_some(), queue.meta.generation == self.old.meta.generation);
-        let (mut reports, mut messages, mut keys, mut groups) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let is_copy = self.revert.rename.is_some();
+        let is_unpurged = queue.meta.generation == self.old.meta.generation;
+        let mut reports = Vec::new();
+        let mut messages = Vec::new();
+        let mut keys = Vec::new();
+        let mut groups = Vec::new();
         if self.is_first && !is_copy && queue.meta.settings != self.old.meta.settings {
             let note = "the queue had other attributes, which a revert does not change; use SetQueueAttributes";
             reports.push(report(&self.old, RevertOutcome::Lost, note));

@@ -35,7 +35,8 @@ pub(crate) async fn serve(store: Arc<Store>) {
 /// Runs one forwarded Txn. Returns `None` if nothing was changed and the origin should run it instead.
 async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Option<Reply> {
     let Request { id, since, timeout_ms, txn } = Request::decode(request).ok()?;
-    let (id, since) = (TxnId(id.try_into().ok()?), Timestamp::from_raw(since));
+    let id = TxnId(id.try_into().ok()?);
+    let since = Timestamp::from_raw(since);
     let caller = Call::new(Arc::clone(&store), users.first()?, Some(Duration::from_millis(timeout_ms)));
     caller.hold(Schema::named("TxnRequest").measure(&txn).ok()?).ok()?;
     let request = pb::TxnRequest::decode(txn).ok()?;

@@ -52,7 +52,8 @@ pub(in crate::kv) async fn run(
     }
     let is_paused = |node: &NodeId| store.origin.paused_until.lock().get(node).is_some_and(|at| Instant::now() < *at);
     for _ in 0..ATTEMPTS {
-        let (id, since) = (TxnId(rand::random()), Timestamp::from_raw(store.origin.issued.load(Ordering::Relaxed)));
+        let id = TxnId(rand::random());
+        let since = Timestamp::from_raw(store.origin.issued.load(Ordering::Relaxed));
         let Some(node) = leader(store, access).filter(|node| since != Timestamp::ZERO && !is_paused(node)) else {
             break;
         };
@@ -102,7 +103,8 @@ fn leader(store: &Store, access: &Access) -> Option<NodeId> {
 /// time, to leave the rest for [`settle`].
 async fn send(call: &Call, node: NodeId, id: TxnId, since: Timestamp, txn: &pb::TxnRequest) -> Option<Outcome> {
     let timeout = call.timeout()?.min(call.store.attachment.default_timeout()) / 2;
-    let (timeout_ms, txn) = (timeout.as_millis() as u64, txn.encode_to_vec().into());
+    let timeout_ms = timeout.as_millis() as u64;
+    let txn = txn.encode_to_vec().into();
     let request = Request { id: id.0.into(), since: since.raw(), timeout_ms, txn }.encode_to_vec().into();
     match call.store.attachment.forward(node, &[&call.session], request, timeout).await.ok()? {
         Some(reply) => Reply::decode(reply).ok()?.outcome,

@@ -43,7 +43,8 @@ impl objects::View for Keys {
         _: usize,
     ) -> Reply<'a, Option<(Object, Page<ObjectEntry>)>> {
         reply(async move {
-            let (call, key) = (call(snapshot)?, stored_key(&name));
+            let call = call(snapshot)?;
+            let key = stored_key(&name);
             let Some(version) = call.at(snapshot.at).get(key.clone()).await? else { return Ok(None) };
             let found = ScannedRow::from(call.store.key_value(&key, version)?);
             let start = cursor.map_or(Some(0), |offset| str::from_utf8(&offset).ok()?.parse::<usize>().ok());

@@ -59,7 +59,8 @@ pub(super) async fn step(revert: &Revert, cursor: Option<Bytes>) -> Result<Page<
     let lost = |unit: Unit| unit.report(RevertOutcome::Lost, "its name exceeds limits.key_bytes");
     let mut done: Vec<_> = units.extract_if(.., too_long).map(lost).collect();
     for batch in units.chunks(BATCH_KEYS) {
-        let (call, mut pending) = (call(&revert.target)?, Vec::from_iter(batch));
+        let call = call(&revert.target)?;
+        let mut pending = Vec::from_iter(batch);
         // Retry the keys that conflicted. They now have a write after the revert's cutoff, so they need no commit and
         // the loop ends.
         while !pending.is_empty() {
@@ -93,7 +94,8 @@ async fn select(revert: &Revert, rows: &Interval) -> Result<Page<Unit>> {
 /// Reverts the leading `units`, as many as fit one read. Returns a report for each, or `None` where the commit
 /// conflicted.
 async fn attempt(revert: &Revert, call: &Call, units: &[&Unit]) -> Result<Vec<Option<RevertedObject>>> {
-    let (view, rows) = (call.now().await?, Vec::from_iter(units.iter().map(|unit| unit.row.clone())));
+    let view = call.now().await?;
+    let rows = Vec::from_iter(units.iter().map(|unit| unit.row.clone()));
     let (versions, _) = call.reader().at(view.at).get_many(&rows).await?;
     let _held = call.session.memory().receive(versions.iter().flatten().map(|version| version.value.len()).sum())?;
     let absent =
@@ -138,7 +140,8 @@ async fn write(view: View<'_>, unit: &Unit, key: Bytes, present: Option<pb::KeyV
 }
 
 async fn open_leases(view: View<'_>, ids: BTreeSet<i64>) -> Result<Vec<i64>> {
-    let (keys, mut open) = (Vec::from_iter(ids.iter().copied().map(lease_key)), Vec::new());
+    let keys = Vec::from_iter(ids.iter().copied().map(lease_key));
+    let mut open = Vec::new();
     for (row, id) in view.get_many(&keys).await?.into_iter().zip(ids) {
         if row.map(|row| Lease::decode(row.value)).transpose()?.is_some_and(|lease| !lease.is_closed) {
             open.push(id);

@@ -64,7 +64,8 @@ impl Reaper {
     pub fn new(id: u64, row: Option<&Versioned>) -> Self {
         let mut clock = row.map(Clock::take_over).unwrap_or_default();
         clock.reaper = id;
-        let (version, busy_ms) = (row.map(|row| row.commit_ts), clock.now_ms);
+        let version = row.map(|row| row.commit_ts);
+        let busy_ms = clock.now_ms;
         let (unseen, pace, leases, queue) = Default::default();
         Self { clock, version, unseen, pace, has_taken_over: false, busy_ms, is_deposed: false, leases, queue }
     }
@@ -106,7 +107,8 @@ impl Reaper {
         if self.unseen.len() >= MAX_UNSEEN {
             return None;
         }
-        let (is_idle, version) = (self.leases.is_empty(), self.unseen.last().copied().or(self.version));
+        let is_idle = self.leases.is_empty();
+        let version = self.unseen.last().copied().or(self.version);
         let expect = version.map(Expectation::Version).or((!is_idle).then_some(Expectation::Absent))?;
         let resigns = is_idle && self.clock.now_ms - self.busy_ms >= IDLE_MS;
         Some((expect, (!resigns).then(|| self.clock.encode_to_vec().into())))

@@ -219,7 +219,8 @@ fn a_lease_that_was_due_on_a_full_disk_expires_only_after_another_renewal() {
 
 #[test]
 fn every_reaper_finishes_a_closed_lease() {
-    let (mut world, mut lease) = (World::new(600), Lease::open(600));
+    let mut world = World::new(600);
+    let mut lease = Lease::open(600);
     lease.is_closed = true;
     world.write(lease_key(1), Some(lease.encode()));
     world.write(renewal_key(1), None);
@@ -251,7 +252,8 @@ proptest! {
         ttl_seconds in 2..300i64,
         steps in prop::collection::vec((0..7, 1..100_000u64, 0..80), 0..60),
     ) {
-        let (mut world, mut available_ms) = (World::new(ttl_seconds), 0);
+        let mut world = World::new(ttl_seconds);
+        let mut available_ms = 0;
         let has_expired = steps.into_iter().chain([(0, 0, 1_210)]).any(|(fault, ms, heartbeats)| {
             match fault {
                 0 => world.fail_over(),

@@ -178,7 +178,8 @@ impl Watches {
         self.announced = self.announced.max(revision);
         while let Some(count) = options.fragments.then(|| fragment_end(&events)).flatten() {
             let response = self.respond(options.id, revision);
-            (response.events, response.fragment) = (events.drain(..count).collect(), true);
+            response.events = events.drain(..count).collect();
+            response.fragment = true;
         }
         self.respond(options.id, revision).events = events;
     }
@@ -194,7 +195,8 @@ impl Watches {
                 End::Compacted(at) => self.compacted(options.id, at),
                 End::Failed(reason) => {
                     let response = self.respond(options.id, resolved);
-                    (response.canceled, response.cancel_reason) = (true, reason);
+                    response.canceled = true;
+                    response.cancel_reason = reason;
                 }
             }
         }
@@ -210,13 +212,16 @@ impl Watches {
 
     fn refuse(&mut self, reason: String, revision: i64) {
         let response = self.respond(NO_WATCH, revision);
-        (response.created, response.canceled, response.cancel_reason) = (true, true, reason);
+        response.created = true;
+        response.canceled = true;
+        response.cancel_reason = reason;
     }
 
     /// Cancels a watch whose history is compacted. As in etcd, the header has no revision.
     fn compacted(&mut self, id: i64, at: i64) {
         let response = self.respond(id, 0);
-        (response.canceled, response.compact_revision) = (true, at);
+        response.canceled = true;
+        response.compact_revision = at;
     }
 
     /// Queues a response, for the caller to fill in. Left empty, it reports progress.

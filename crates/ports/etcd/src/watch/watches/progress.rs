@@ -100,7 +100,8 @@ impl Watches {
 
     fn start_round(&mut self, target: i64) {
         let behind = self.running.iter().filter(|(_, watch)| watch.resolved < target).map(|(native, _)| *native);
-        (self.progress.target, self.progress.behind) = (target, behind.collect());
+        self.progress.target = target;
+        self.progress.behind = behind.collect();
         self.commands.extend(self.progress.behind.iter().copied().map(Command::Resolve));
     }
 

@@ -126,7 +126,8 @@ fn a_stalled_watch_delays_the_others_only_once() {
 
 #[test]
 fn held_events_are_limited_in_size() {
-    let (mut script, events) = (Script::holding(), vec![event(15, HOLD_BYTES)]);
+    let mut script = Script::holding();
+    let events = vec![event(15, HOLD_BYTES)];
     assert!(script.watches.has_backlog());
     assert_eq!(script.run(Input::Update(Update { native: NativeId(1), events, resolved: 15 })), "0@14 14, 0@15 15");
     assert!(!script.watches.has_backlog());
@@ -172,7 +173,8 @@ impl Model {
     }
 
     fn receive(&mut self, response: &pb::WatchResponse) {
-        let (id, revision) = (response.watch_id, response.header.unwrap().revision);
+        let id = response.watch_id;
+        let revision = response.header.unwrap().revision;
         if response.created {
             self.resume_at.insert(id, if self.starting.0 == 0 { revision + 1 } else { self.starting.0 });
         } else if response.canceled {
@@ -203,7 +205,8 @@ proptest! {
     fn a_client_may_resume_after_any_response_and_every_progress_request_is_answered(
         steps in prop::collection::vec((0..16, 1..5_u64, 0..40_i64), 0..200),
     ) {
-        let (mut model, mut now) = (Model { revision: 50, ..Model::default() }, Instant::now());
+        let mut model = Model { revision: 50, ..Model::default() };
+        let mut now = Instant::now();
         for (kind, native, number) in steps {
             let revision = model.revision;
             match kind {

@@ -71,7 +71,9 @@ struct Batch {
 /// Spawns the task of a batch. It cannot run in a client's task, because any client may leave before it ends.
 pub(crate) fn start(store: &Arc<Store>, Ready { keys, items }: Ready<Pipeline>) {
     let (conflicts, footprint, took, needs_large, large, rewrite, rewrites) = Default::default();
-    let (store, pipelines, max_jobs) = (Arc::clone(store), items.into(), MAX_JOBS);
+    let store = Arc::clone(store);
+    let pipelines = items.into();
+    let max_jobs = MAX_JOBS;
     let batch =
         Batch { store, keys, pipelines, max_jobs, conflicts, footprint, took, needs_large, large, rewrite, rewrites };
     tokio::spawn(batch.drive());
@@ -140,7 +142,8 @@ impl Batch {
     /// Deadlines are extended after a pause, and while a large transaction may be the cause of the delay.
     async fn prune(&mut self) -> bool {
         pause::caught_up().await;
-        let (now, timeout) = (Instant::now(), self.store.attachment().default_timeout());
+        let now = Instant::now();
+        let timeout = self.store.attachment().default_timeout();
         if self.pipelines.iter().any(|pipeline| pipeline.deadline <= now) {
             self.pipelines
                 .iter_mut()
@@ -156,7 +159,10 @@ impl Batch {
         while self.pipelines.front().is_some_and(|pipeline| pipeline.deadline <= now || pipeline.is_withdrawn()) {
             let late = self.pipelines.pop_front().expect("there is a first pipeline");
             late.answer(usize::MAX, &Err(timed_out()));
-            (self.needs_large, self.large, self.rewrite, self.rewrites) = (false, None, None, 0);
+            self.needs_large = false;
+            self.large = None;
+            self.rewrite = None;
+            self.rewrites = 0;
         }
         self.pipelines.retain(|pipeline| !pipeline.is_withdrawn());
         !self.pipelines.is_empty()
@@ -199,8 +205,8 @@ impl Batch {
         let jobs = self.pipelines.iter().flat_map(|pipeline| &pipeline.jobs).take(max_jobs);
         let job_count = jobs.clone().count();
         let declared = jobs.flat_map(|job| job.writes.iter().chain(&job.reads)).cloned().collect();
-        let (begun, took) =
-            (Txn::begin(&self.store, id, declared, job_count, self.large.clone()).await, started.elapsed());
+        let begun = Txn::begin(&self.store, id, declared, job_count, self.large.clone()).await;
+        let took = started.elapsed();
         self.pipelines.iter_mut().take(job_count).for_each(|pipeline| pipeline.cost.reads += took);
         let mut txn = match begun {
             Ok(txn) => txn,
@@ -224,12 +230,14 @@ impl Batch {
         }
         let size = job_count + woken.count();
         let committing = Instant::now();
-        let (committed, took) = (txn.commit().await, committing.elapsed());
+        let committed = txn.commit().await;
+        let took = committing.elapsed();
         self.pipelines.iter_mut().take(pipelines).for_each(|pipeline| pipeline.cost.commit += took);
         let outcome = match committed {
             Err(error) if error.is_unknown() => Err(error),
             Err(error) if is_conflict(error.reason) => {
-                (self.conflicts, self.took) = (self.conflicts + 1, started.elapsed());
+                self.conflicts += 1;
+                self.took = started.elapsed();
                 self.plan_after_conflict(&mut txn, size);
                 self.footprint = txn.footprint();
                 self.store.contention.lock().keys(Instant::now()).extend(self.keys.iter().cloned());
@@ -272,7 +280,9 @@ impl Batch {
     /// Runs jobs in order, and the waiters that they wake, until the transaction is full. Returns how many jobs ran, and
     /// of how many pipelines.
     async fn run_jobs(&mut self, txn: &mut Txn, woken: &mut Woken) -> (usize, usize) {
-        let (started, mut job_count, mut pipelines) = (Instant::now(), 0, 0);
+        let started = Instant::now();
+        let mut job_count = 0;
+        let mut pipelines = 0;
         // The prefetched rows do not count, or each transaction could fetch them all and run one job.
         let max_bytes = txn.memory_bytes() + MAX_BYTES;
         let is_spent = |txn: &Txn| txn.memory_bytes() > max_bytes || started.elapsed() > MAX_RUN;
@@ -312,7 +322,8 @@ impl Batch {
                         result => job.failure = result.err(),
                     }
                 }
-                (job_count, pipelines) = (job_count + 1, index + 1);
+                job_count += 1;
+                pipelines = index + 1;
                 woken.serve(txn, job_count, &is_full).await;
             }
         }
@@ -326,8 +337,12 @@ impl Batch {
             pipeline.answer(count, outcome);
             job_count -= count;
         }
-        (self.max_jobs, self.conflicts, self.needs_large, self.large) = (MAX_JOBS, 0, false, None);
-        (self.rewrite, self.rewrites) = (None, 0);
+        self.max_jobs = MAX_JOBS;
+        self.conflicts = 0;
+        self.needs_large = false;
+        self.large = None;
+        self.rewrite = None;
+        self.rewrites = 0;
         self.footprint.clear();
     }
 }

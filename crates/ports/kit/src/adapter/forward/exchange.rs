@@ -67,7 +67,8 @@ impl Store {
         if response.outcomes.is_empty() {
             response.outcomes.resize(sent, Outcome::default());
         }
-        let (attachment, outcomes) = (self.attachment(), response.outcomes.iter());
+        let attachment = self.attachment();
+        let outcomes = response.outcomes.iter();
         attachment.count_forwarded("ran", outcomes.clone().map(|outcome| outcome.outputs.len()).sum());
         attachment.count_forwarded("returned", outcomes.filter(|outcome| outcome.is_returned()).count());
         // The commands have already taken effect, so their outputs are delivered even if the memory budget is full.
@@ -77,12 +78,16 @@ impl Store {
 
     /// Takes the first commands that fit a request.
     fn pack(&self, pipelines: &[Vec<Outgoing<'_>>], is_self_contained: bool) -> Request {
-        let (mut reads, mut writes, mut packed) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        let (mut bytes, mut jobs) = (0, 0);
+        let mut reads = BTreeSet::new();
+        let mut writes = BTreeSet::new();
+        let mut packed = Vec::new();
+        let mut bytes = 0;
+        let mut jobs = 0;
         'full: for (index, pipeline) in pipelines.iter().enumerate() {
             for outgoing in pipeline {
                 let command = outgoing.command.encode(is_self_contained);
-                (bytes, jobs) = (bytes + command.len(), jobs + 1);
+                bytes += command.len();
+                jobs += 1;
                 if bytes > MAX_REQUEST_BYTES || jobs > MAX_JOBS {
                     break 'full;
                 }

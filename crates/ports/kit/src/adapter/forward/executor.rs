@@ -48,7 +48,8 @@ async fn execute(store: Arc<Store>, open: Arc<Open>, users: Vec<Session>, reques
         return Ok(Response { is_unreadable: true, ..Response::default() }.encode_to_vec().into());
     };
     reads.push(ticket.row.clone());
-    let (deadline, has_run) = (Instant::now() + store.forwarding_timeout(), Arc::default());
+    let deadline = Instant::now() + store.forwarding_timeout();
+    let has_run = Arc::default();
     let job = Execution { ticket, pipelines, node: store.background.clone(), deadline, has_run: Arc::clone(&has_run) };
     let mut done = pin!(store.run_one(&store.background, Job::new(reads, writes, job)));
     let result = match timeout_at(deadline, &mut done).await {
@@ -102,7 +103,9 @@ impl Execution {
 
     async fn run_pipelines(&self, txn: &mut Txn) -> Vec<Outcome> {
         txn.expect_jobs(self.pipelines.iter().map(Vec::len).sum());
-        let (started, max_bytes, mut outcomes) = (Instant::now(), txn.memory_bytes() + MAX_BYTES, Vec::new());
+        let started = Instant::now();
+        let max_bytes = txn.memory_bytes() + MAX_BYTES;
+        let mut outcomes = Vec::new();
         let capacity = MAX_OUTPUT_BYTES.min(txn.limits().value_bytes / 2);
         let mut free = capacity;
         for (index, pipeline) in self.pipelines.iter().enumerate() {

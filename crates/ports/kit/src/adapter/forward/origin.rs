@@ -60,7 +60,8 @@ impl Origin {
         let end = *self.period_end.get_or_insert(now);
         if now >= end || self.busy[0].len() >= MAX_BUSY_ROWS {
             let last = (now < end + BUSY_PERIOD).then_some(std::mem::take(&mut self.busy[0]));
-            (self.busy[1], self.period_end) = (last.unwrap_or_default(), Some(now + BUSY_PERIOD));
+            self.busy[1] = last.unwrap_or_default();
+            self.period_end = Some(now + BUSY_PERIOD);
         }
     }
 
@@ -100,7 +101,8 @@ impl Origin {
 impl Store {
     /// Marks rows as busy, so that later commands on them are forwarded to their leader.
     pub(crate) fn note_busy(&self, rows: &Keys) {
-        let (mut origin, now) = (self.origin.lock(), Instant::now());
+        let mut origin = self.origin.lock();
+        let now = Instant::now();
         rows.iter().take(BUSY_ROWS_PER_BATCH).for_each(|row| origin.note_busy(row, now));
     }
 
@@ -143,7 +145,9 @@ mod tests {
 
     #[test]
     fn a_row_stays_busy_while_it_is_forwarded_and_its_slots_get_ascending_tickets() {
-        let (mut origin, row, start) = (Origin::default(), Bytes::from("k"), Instant::now());
+        let mut origin = Origin::default();
+        let row = Bytes::from("k");
+        let start = Instant::now();
         let issue = |origin: &mut Origin, periods| origin.issue(&row, NodeId(1), start + BUSY_PERIOD * periods, PAUSE);
         assert_eq!(issue(&mut origin, 0), None);
         origin.observe(Timestamp::from_raw(7), start);

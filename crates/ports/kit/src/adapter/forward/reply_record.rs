@@ -67,7 +67,8 @@ impl Ticket {
         if !guards::on(Guard::ForwardedOutcomeKept) {
             return Ok(());
         }
-        let (nonce, mut text) = (rand::random::<[u8; NONCE_LEN]>(), response.to_vec());
+        let nonce = rand::random::<[u8; NONCE_LEN]>();
+        let mut text = response.to_vec();
         let sealed = self.key()?.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut text);
         sealed.map_err(|_| malformed().for_read())?;
         self.write(txn, &nonce, &text).await
@@ -142,7 +143,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_its_origin_can_read_a_response_and_a_missing_one_proves_nothing_later() {
-        let (txn, mine) = (&mut Txn::empty(Timestamp::ZERO), ticket(5, 2));
+        let txn = &mut Txn::empty(Timestamp::ZERO);
+        let mine = ticket(5, 2);
         mine.record(txn, b"private").await.unwrap();
         assert!(!txn.get(&mine.row).await.unwrap().unwrap().value.windows(7).any(|text| text == b"private"));
         assert_eq!(mine.settle(txn).await, Ok(Some("private".into())));

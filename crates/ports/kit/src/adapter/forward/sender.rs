@@ -34,10 +34,13 @@ impl Store {
 }
 
 async fn run(store: Arc<Store>, anchor: Bytes, mut arrivals: UnboundedReceiver<Pipeline>) {
-    let (mut waiting, mut in_flight) = (Vec::new(), FuturesUnordered::new());
-    let (mut sent, mut gap) = (Instant::now(), FIRST_GAP);
+    let mut waiting = Vec::new();
+    let mut in_flight = FuturesUnordered::new();
+    let mut sent = Instant::now();
+    let mut gap = FIRST_GAP;
     loop {
-        let (now, timeout) = (Instant::now(), store.forwarding_timeout());
+        let now = Instant::now();
+        let timeout = store.forwarding_timeout();
         let late = waiting.iter().take_while(|pipeline: &&Pipeline| pipeline.arrived + timeout <= now).count();
         waiting.drain(..late).for_each(|pipeline| store.run_here(pipeline));
         let may_send = !waiting.is_empty() && in_flight.len() < MAX_IN_FLIGHT;
@@ -78,7 +81,8 @@ async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) 
     let must_cancel = || pipelines.iter().any(is_abandoned) || attempts.is_abandoned();
     let (mut outcomes, committed) = store.exchange(anchor, &commands, &must_cancel).await;
     attempts.finish(outcomes.split_off(pipelines.len().min(outcomes.len())), &committed);
-    let (rest, took) = (pipelines.split_off(outcomes.len()), started.elapsed());
+    let rest = pipelines.split_off(outcomes.len());
+    let took = started.elapsed();
     for (mut pipeline, outcome) in pipelines.into_iter().zip(outcomes) {
         add_cost(&mut pipeline, &outcome, took);
         let count = if committed.is_ok() { outcome.outputs.len() } else { usize::MAX };
@@ -94,11 +98,13 @@ async fn send(store: &Arc<Store>, anchor: &Bytes, mut pipelines: Vec<Pipeline>) 
 fn add_cost(Pipeline { cost, .. }: &mut Pipeline, outcome: &Outcome, mut took: Duration) {
     // Skip the commands that the caller will resubmit: those after the first that have no output.
     for time in outcome.times.iter().filter(|time| (time.index as usize) < outcome.outputs.len().max(1)) {
-        let (run, reads) = (Duration::from_micros(time.run_us), Duration::from_micros(time.reads_us));
+        let run = Duration::from_micros(time.run_us);
+        let reads = Duration::from_micros(time.reads_us);
         cost.add_job(time.index as usize, (run, reads));
         took = took.saturating_sub(run + reads);
     }
-    (cost.forwarded, cost.attempts) = (cost.forwarded + took, cost.attempts + 1);
+    cost.forwarded += took;
+    cost.attempts += 1;
 }
 
 fn outgoing(pipeline: &Pipeline) -> Vec<Outgoing<'_>> {

@@ -165,7 +165,8 @@ impl Sweeper<'_> {
             let mut generations: Vec<_> = entries.iter().filter_map(|row| self.layout.generation(&row.key)).collect();
             generations.dedup();
             generations.retain(|(_, prefix)| !prefix.ends_with(REPLY_RECORD_MARK));
-            let (mut dead, mut live) = (Vec::new(), Vec::new());
+            let mut dead = Vec::new();
+            let mut live = Vec::new();
             // Read all metadata rows before deleting, which may take so long that the snapshot is garbage-collected.
             for (key, prefix) in generations {
                 match self.get(key.clone(), Some(at)).await? {
@@ -206,7 +207,8 @@ impl Sweeper<'_> {
 
     /// The first keys of `range`, their snapshot, and whether there are no others.
     async fn page(&self, range: &Interval, rows: u64) -> Result<(Vec<Entry>, Timestamp, bool)> {
-        let (reader, limits) = (self.store.reader(None), ScanLimits { rows, bytes: 0 });
+        let reader = self.store.reader(None);
+        let limits = ScanLimits { rows, bytes: 0 };
         let mut scan = ScanPageRequest { keys_only: true, limits, ..reader.scan(range.clone()) };
         loop {
             let next = |mut scan| async move { Ok((reader.page(&mut scan).await?, scan.cursor)) };
@@ -225,7 +227,8 @@ impl Sweeper<'_> {
     async fn delete(&self, range: Interval) -> Result<()> {
         let mut cursor = None;
         loop {
-            let (interval, options) = (range.clone(), WriteOptions::default());
+            let interval = range.clone();
+            let options = WriteOptions::default();
             match self.write(Request::DeleteRange { interval, cursor, options }).await? {
                 Answer::RangeDeleted { cursor: None, .. } => return Ok(()),
                 Answer::RangeDeleted { cursor: next, .. } => cursor = next,

@@ -145,7 +145,8 @@ impl Store {
     }
 
     async fn write_timers(&self, mut rows: Vec<Bytes>) -> Result<()> {
-        let (session, limits) = (self.background.freeing(), self.attachment().limits());
+        let session = self.background.freeing();
+        let limits = self.attachment().limits();
         rows.retain(|row| row.len() <= limits.key_bytes);
         let update = drover_wire::checked_put(Bytes::new(), None, None)?;
         for rows in rows.chunks(limits.txn_mutations.min(PAGE_TIMERS as usize)) {
@@ -179,7 +180,8 @@ impl Sweeper<'_> {
     }
 
     async fn fire_prompt_timers(&self) -> Result<()> {
-        let (timers, now) = (&self.store.timers, Instant::now());
+        let timers = &self.store.timers;
+        let now = Instant::now();
         let due = Vec::from_iter(timers.prompt.lock().extract_if(.., |_, due| *due <= now));
         let fire = |key: Bytes| async move {
             // The object may have been renewed.
@@ -216,7 +218,8 @@ mod tests {
     #[test]
     fn a_few_timers_lead_to_just_after_any_expiry_and_those_of_one_object_meet() {
         for (key, ttl) in (0..200_u8).zip([0, 1, 60, 3_600, 8_000].into_iter().cycle()) {
-            let (start, expiry) = (1_000_000, 1_000_000 + ttl);
+            let start = 1_000_000;
+            let expiry = 1_000_000 + ttl;
             let next = |now: &u64| (*now <= expiry).then(|| due_second(&[key], second(*now), second(expiry)));
             let timers = Vec::from_iter(std::iter::successors(Some(start), next).take(9));
             assert!(timers.len() <= 6 && (expiry + 1..=expiry + 16).contains(timers.last().unwrap()), "{timers:?}");

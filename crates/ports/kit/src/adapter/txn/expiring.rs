@@ -108,7 +108,8 @@ impl Txn {
             keys.extend(live);
         } else if keys.len() < MAX_LISTED && keys.iter().all(|key| self.try_delete_overdue(key)) {
             // The stored expiry of these rows may be near, which would fail the commit.
-            (self.expiring.may_postpone, self.expiring.soonest) = (true, Some(Duration::ZERO));
+            self.expiring.may_postpone = true;
+            self.expiring.soonest = Some(Duration::ZERO);
             self.expiring.keys.extend(keys);
             return true;
         }

@@ -77,8 +77,8 @@ impl Row {
 impl From<Versioned> for Row {
     fn from(Versioned { value, commit_ts, expire_at }: Versioned) -> Self {
         let expiry = expire_at.map(Expiry::decode);
-        let (expire_at, is_postponed) =
-            (expiry.map(|expiry| expiry.at), expiry.is_some_and(|expiry| expiry.is_postponed));
+        let expire_at = expiry.map(|expiry| expiry.at);
+        let is_postponed = expiry.is_some_and(|expiry| expiry.is_postponed);
         Self { value, expire_at, commit_ts: Some(commit_ts), ttl_ms: None, is_postponed }
     }
 }
@@ -350,7 +350,8 @@ impl Txn {
     pub fn rollback(&mut self, savepoint: Savepoint) {
         self.writes.rollback(savepoint.depth);
         self.discarded.truncate(savepoint.discarded);
-        (self.held, self.growth) = (savepoint.held, savepoint.growth);
+        self.held = savepoint.held;
+        self.growth = savepoint.growth;
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {

@@ -47,7 +47,8 @@ impl Txn {
             *neighbours = Neighbours { reads: 0, misses: MIN_MISSES, has_failed };
         }
         let (start, end) = cache.gap_around(key);
-        let (below, above) = (Interval::new(start, End::Key(key.clone())).ok(), Interval::new(key.clone(), end).ok());
+        let below = Interval::new(start, End::Key(key.clone())).ok();
+        let above = Interval::new(key.clone(), end).ok();
         match tokio::try_join!(page(snapshot, below, true), page(snapshot, above, false)) {
             Ok((below, above)) => {
                 let (pages, parts): (Vec<_>, Vec<_>) = below.into_iter().chain(above).unzip();

@@ -67,7 +67,9 @@ impl Txn {
     /// Returns the first rows, and the part of `range` that is still unread. The page ends at `limit` rows, after 1 MiB, or
     /// after a few requests. It may thus be empty if many rows are deleted or expired, but the rest always shrinks.
     pub async fn page(&mut self, range: Interval, reverse: bool, limit: usize) -> Result<Page<(Bytes, Row)>> {
-        let (mut rows, mut bytes, mut last) = (Vec::new(), 0, None);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
         let mut visit = |key: &Bytes, row: &Row| {
             rows.push((key.clone(), row.clone()));
             bytes += ROW_BYTES + payload_bytes(key, Some(row));
@@ -121,7 +123,8 @@ impl Txn {
 
     async fn collect(&mut self, range: Interval, walk: Walk) -> Result<Vec<(Bytes, Row)>> {
         let bytes = |key: &Bytes, row: &Row| ROW_BYTES + payload_bytes(key, Some(row));
-        let (mut rows, mut last_bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut last_bytes = 0;
         let mut visit = |key: &Bytes, row: &Row| {
             rows.push((key.clone(), row.clone()));
             if rows.len() < walk.expected_rows {
@@ -152,7 +155,8 @@ impl Txn {
         let Walk { reverse, keys_only, expected_rows } = walk;
         Box::pin(async move {
             self.check_range(&range).await?;
-            let (mut rest, mut page_rows) = (Some(range), expected_rows.max(self.read_ahead).max(1));
+            let mut rest = Some(range);
+            let mut page_rows = expected_rows.max(self.read_ahead).max(1);
             while let Some(range) = rest {
                 tokio::task::consume_budget().await;
                 let (page, part) = match (self.cache.leading_part(&range, reverse), &self.snapshot) {
@@ -166,7 +170,8 @@ impl Txn {
                         (Some(page), part)
                     }
                 };
-                let (stored, mut kept) = (page.as_ref().unwrap_or(self.cache.rows()), 0);
+                let stored = page.as_ref().unwrap_or(self.cache.rows());
+                let mut kept = 0;
                 let flow = overlay(stored, self.writes.rows(), &part, reverse)
                     .try_for_each(|(key, row)| visit(key, row).map_continue(|bytes| kept += bytes));
                 rest = remainder(&range, &part, reverse).filter(|_| flow.is_continue());
@@ -236,7 +241,9 @@ mod tests {
     proptest! {
         #[test]
         fn pages_return_each_row_once(written in rows(), reverse: bool, limit in 1..4usize) {
-            let (mut txn, mut rest, mut paged) = (Txn::default(), Some(Interval::all()), Vec::new());
+            let mut txn = Txn::default();
+            let mut rest = Some(Interval::all());
+            let mut paged = Vec::new();
             written.into_iter().for_each(|(key, row)| txn.writes.write(key, row));
             while let Some(range) = rest {
                 let page = txn.page(range, reverse, limit).now_or_never().unwrap().unwrap();

@@ -51,7 +51,9 @@ impl Txn {
                     self.fetch_neighbours(key).await;
                 }
             }
-            let (mut rows, mut places, mut missing) = (Vec::with_capacity(keys.len()), Vec::new(), Vec::new());
+            let mut rows = Vec::with_capacity(keys.len());
+            let mut places = Vec::new();
+            let mut missing = Vec::new();
             for (place, key) in keys.iter().enumerate() {
                 let known = self.known(key);
                 if known.is_none() && key.len() <= self.limits.key_bytes {

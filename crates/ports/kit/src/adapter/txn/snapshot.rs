@@ -48,7 +48,9 @@ impl Drop for ReadTimer<'_> {
 impl Snapshot {
     pub fn new(store: &Arc<Store>, at: Timestamp, is_large: bool) -> Self {
         let lifetime = if is_large { MAX_LARGE_TIME } else { store.attachment().default_timeout() / 2 };
-        let (user, taken, requests) = (store.background.clone(), Instant::now(), AtomicUsize::new(0));
+        let user = store.background.clone();
+        let taken = Instant::now();
+        let requests = AtomicUsize::new(0);
         Self {
             store: Arc::clone(store),
             at,
@@ -170,7 +172,8 @@ impl Snapshot {
     /// Counts a request, and fails with `BATCH_TOO_LARGE` if the transaction has sent many and exceeded its lifetime.
     /// Each request has its own timeout, so nothing else bounds their total time.
     fn count_request(&self) -> Result<()> {
-        let (requests, lifetime) = (self.requests.fetch_add(1, Ordering::Relaxed), self.lifetime);
+        let requests = self.requests.fetch_add(1, Ordering::Relaxed);
+        let lifetime = self.lifetime;
         if requests < MANY_REQUESTS || self.taken.elapsed() < lifetime {
             return Ok(());
         }

@@ -48,7 +48,9 @@ impl Txn {
     /// By how much the running job grows the live rows, or 0 if it does not. The ranges that it has
     /// [discarded](Txn::discard) count as removed. This may read the replaced rows, so call it only while space is short.
     pub async fn grown_bytes(&mut self) -> Result<usize> {
-        let (mut added, mut removed, mut unread) = (0_usize, 0_usize, Vec::new());
+        let mut added = 0_usize;
+        let mut removed = 0_usize;
+        let mut unread = Vec::new();
         for key in BTreeSet::from_iter(self.writes.since(0)) {
             added += live_bytes(key, self.writes.rows()[key].as_ref());
             match self.writes.before_job(key).or_else(|| self.cache.get(key)) {

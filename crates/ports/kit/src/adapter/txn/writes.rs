@@ -98,7 +98,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_rollback_restores_the_state_at_its_savepoint(events in prop::collection::vec((0..6, 0..3u8, 0..4usize), 0..40)) {
-            let (mut writes, mut copies) = (Writes::default(), Vec::new());
+            let mut writes = Writes::default();
+            let mut copies = Vec::new();
             for (event, key, number) in events {
                 match event {
                     0 | 1 => copies.insert(writes.begin(), (writes.rows.clone(), writes.payload_bytes)),

@@ -22,10 +22,12 @@ const MAX_WAITERS: usize = 256;
 
 /// Forwards attempts for the waiters of `row`. Returns false if a batch on this node must run them instead.
 pub(super) async fn serve(store: &Arc<Store>, row: &Bytes) -> bool {
-    let (mut place, mut count) = (WaiterId::default(), FIRST_WAITERS);
+    let mut place = WaiterId::default();
+    let mut count = FIRST_WAITERS;
     loop {
         pause::caught_up().await;
-        let (mut attempts, row) = (Attempts { store: Arc::clone(store), claimed: Vec::new() }, row.clone());
+        let mut attempts = Attempts { store: Arc::clone(store), claimed: Vec::new() };
+        let row = row.clone();
         attempts.claim(&row, place, count);
         if attempts.claimed.is_empty() {
             return true;
@@ -37,7 +39,8 @@ pub(super) async fn serve(store: &Arc<Store>, row: &Bytes) -> bool {
             attempts.finish(outcomes, &committed)
         });
         let Ok(Some(next)) = request.await else { return false };
-        (place, count) = (next, MAX_WAITERS.min(2 * count));
+        place = next;
+        count = MAX_WAITERS.min(2 * count);
     }
 }
 
@@ -51,7 +54,8 @@ impl Attempts {
     /// Claims one waiter for each forwarded write of its row, to send in the same request. A push and the pop that it
     /// enables then share a commit.
     pub fn after<'a>(store: &Arc<Store>, writes: impl Iterator<Item = &'a Bytes>) -> Self {
-        let (mut attempts, mut counts) = (Self { store: Arc::clone(store), claimed: Vec::new() }, BTreeMap::new());
+        let mut attempts = Self { store: Arc::clone(store), claimed: Vec::new() };
+        let mut counts = BTreeMap::new();
         for row in writes.filter(|row| store.wait_queues.lock().has_waiters(row)) {
             *counts.entry(row).or_default() += 1;
         }

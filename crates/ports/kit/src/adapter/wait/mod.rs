@@ -97,7 +97,8 @@ impl Store {
         command: impl Command<Option<T>>,
     ) -> Result<Waiting<T>> {
         rows.retain(|row| row.len() <= self.attachment().limits().key_bytes);
-        let (session, (client, response)) = (self.attachment().bind(session), oneshot::channel());
+        let session = self.attachment().bind(session);
+        let (client, response) = oneshot::channel();
         let attempt = Box::new(TypedAttempt { session, command: Box::new(command), output: None, client });
         let (id, opened) = self.wait_queues.lock().park(rows, after, class, attempt)?;
         for (row, due) in opened {

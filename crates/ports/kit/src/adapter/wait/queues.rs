@@ -85,7 +85,8 @@ impl<T> WaitQueues<T> {
     ) -> Result<(WaiterId, Vec<(Bytes, Due)>)> {
         self.admit(&rows)?;
         self.arrivals += 1;
-        let (id, mut opened) = (WaiterId { class, arrival: self.arrivals }, Vec::new());
+        let id = WaiterId { class, arrival: self.arrivals };
+        let mut opened = Vec::new();
         for row in &rows {
             let queue = self.queues.entry(row.clone()).or_insert_with(|| {
                 let due = Due::default();
@@ -253,7 +254,8 @@ mod tests {
 
     #[test]
     fn a_waiter_runs_in_one_batch_at_a_time_and_never_on_an_older_snapshot() {
-        let (queues, front) = (&mut WaitQueues::default(), WaiterId::default());
+        let queues = &mut WaitQueues::default();
+        let front = WaiterId::default();
         let a = park(queues, 1, Some(0), 'a');
         park(queues, 11, Some(0), 'b');
         assert_eq!([claim(queues, front), claim(queues, front)], [Some('a'), None]);

@@ -48,8 +48,8 @@ async fn follow(store: &Store, row: &Bytes, after: Timestamp) {
 /// change.
 async fn watch(store: &Store, row: &Bytes, after: Option<Timestamp>) -> Result<()> {
     let mut request = WatchRequest::key(row.clone());
-    (request.keyspace, request.after) =
-        (store.attachment().id(), after.filter(|_| guards::on(Guard::WaitFromSnapshot)));
+    request.keyspace = store.attachment().id();
+    request.after = after.filter(|_| guards::on(Guard::WaitFromSnapshot));
     let mut updates = Box::pin(store.background.open_watch(request, None)).await?;
     let mut has_gap = after.is_none();
     while let Some((update, _charge)) = updates.try_next().await? {

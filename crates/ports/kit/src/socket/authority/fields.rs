@@ -53,7 +53,9 @@ impl Fields {
     /// Continues the block with `bytes`.
     pub fn rewrite(&mut self, mut bytes: &mut [u8]) {
         while let Some(&byte) = bytes.first() {
-            let (high_bit, low_bits, mut count) = (byte & 0x80 != 0, usize::from(byte & 0x7f), 1);
+            let high_bit = byte & 0x80 != 0;
+            let low_bits = usize::from(byte & 0x7f);
+            let mut count = 1;
             *self = match *self {
                 Self::Start => Self::start(&mut bytes[0]),
                 Self::Integer { .. } if high_bit => *self,

@@ -5,7 +5,8 @@ use super::Frames;
 /// Whether the frames have an authority. The result must not depend on how they are split into reads.
 pub fn http2_authority(frames: &[u8]) -> bool {
     let [whole, split] = [usize::MAX, 1].map(|size| {
-        let (mut state, mut bytes) = (Frames::default(), frames.to_vec());
+        let mut state = Frames::default();
+        let mut bytes = frames.to_vec();
         bytes.chunks_mut(size).for_each(|part| state.rewrite(part));
         bytes
     });

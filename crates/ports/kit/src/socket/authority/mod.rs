@@ -108,7 +108,8 @@ impl Frames {
         if self.header_bytes == self.header.len() {
             let [high, middle, low, kind, flags, ..] = self.header;
             let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-            (self.header_bytes, self.unread) = (0, 0..length);
+            self.header_bytes = 0;
+            self.unread = 0..length;
             self.begun += 1;
             self.has_acked |= kind == SETTINGS && flags & ACK != 0;
             self.awaits_padding = kind == HEADERS && flags & PADDED != 0;

@@ -21,7 +21,8 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 
 /// What hyper decodes from each block, which is split over a padded frame with a priority and its continuation.
 async fn decode(blocks: &[Vec<u8>]) -> Vec<Request<Incoming>> {
-    let ((near, mut far), (sender, mut received)) = (duplex(1 << 20), mpsc::unbounded_channel());
+    let (near, mut far) = duplex(1 << 20);
+    let (sender, mut received) = mpsc::unbounded_channel();
     let service = service_fn(move |request| {
         sender.send(request).unwrap();
         std::future::ready(Ok::<_, !>(Response::new(Empty::<Bytes>::new())))
@@ -57,7 +58,8 @@ async fn every_encoding_of_an_authority_is_accepted_and_the_other_fields_are_kep
         b"\x81",
         &long,
     ];
-    let (table_size, others) = (b"\x3f\xe1\x1f", b"\x00\x0axauthority\x01#\x0f\x2b\x02A\x81");
+    let table_size = b"\x3f\xe1\x1f";
+    let others = b"\x00\x0axauthority\x01#\x0f\x2b\x02A\x81";
     for request in decode(&authorities.map(|authority| [table_size, POST, authority, others].concat())).await {
         assert_eq!(request.uri().path(), "/");
         assert_eq!(request.headers()["xauthority"], "#");
@@ -87,7 +89,8 @@ fn only_the_first_acknowledgement_of_settings_reaches_h2_however_the_bytes_are_s
     let empty = |kind: u8, flags: u8| [0, 0, 0, kind, flags, 0, 0, 0, 0];
     let sent = |last| [PREFACE.as_slice(), &empty(SETTINGS, 0), &empty(SETTINGS, ACK), &empty(last, ACK)].concat();
     for size in 1..=sent(SETTINGS).len() {
-        let (mut frames, mut bytes) = (Frames { hides_acks: true, ..Frames::new() }, sent(SETTINGS));
+        let mut frames = Frames { hides_acks: true, ..Frames::new() };
+        let mut bytes = sent(SETTINGS);
         bytes.chunks_mut(size).for_each(|part| frames.rewrite(part));
         assert_eq!(bytes, sent(IGNORED));
     }

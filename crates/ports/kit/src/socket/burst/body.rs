@@ -42,9 +42,11 @@ impl Bodies {
     }
 
     pub(crate) fn add(&self, body: Incoming) -> BufferedBody {
-        let (chunks, handler) = (VecDeque::new(), Waker::noop().clone());
+        let chunks = VecDeque::new();
+        let handler = Waker::noop().clone();
         let state = State { body, chunks, buffered_bytes: 0, has_small_frames: false, error: None, handler };
-        let (state, mut open) = (Arc::new(Mutex::new(state)), self.open.lock());
+        let state = Arc::new(Mutex::new(state));
+        let mut open = self.open.lock();
         if open.len() == open.capacity() {
             open.retain(|body| body.strong_count() > 0);
             // Leave half of the list free, so that pruning takes constant time per request.

@@ -49,7 +49,8 @@ pub(crate) async fn bitfield(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
 }
 
 pub(crate) async fn bitfield_ro(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, steps) = (args.next()?, parse(args)?);
+    let name = args.next()?;
+    let steps = parse(args)?;
     if steps.iter().any(|(_, action)| *action != Action::Get) {
         return Err(Error::new("BITFIELD_RO only supports the GET subcommand"));
     }
@@ -57,7 +58,8 @@ pub(crate) async fn bitfield_ro(db: &mut Db<'_>, mut args: Args<'_>) -> Result<R
 }
 
 fn parse(mut args: Args<'_>) -> Result<Vec<(Field, Action)>> {
-    let (mut steps, mut overflow) = (Vec::new(), Overflow::Wrap);
+    let mut steps = Vec::new();
+    let mut overflow = Overflow::Wrap;
     while let Some(word) = args.word() {
         match (word.as_str(), args.len()) {
             ("get", 2..) => steps.push((Field::parse(&mut args)?, Action::Get)),
@@ -80,7 +82,9 @@ async fn run(db: &mut Db<'_>, name: &[u8], steps: &[(Field, Action)]) -> Result<
     let bitmap = StoredString::open(db, name).await?;
     let ranges: Vec<_> = steps.iter().map(|(field, _)| bytes_of(&field.bits)).collect();
     let mut pages = bitmap.pages(db, &ranges).await?;
-    let (mut results, mut changed, mut len) = (Vec::new(), BTreeSet::new(), 0);
+    let mut results = Vec::new();
+    let mut changed = BTreeSet::new();
+    let mut len = 0;
     for (field, action) in steps {
         tokio::task::consume_budget().await;
         let old = field.read(&pages);

@@ -38,7 +38,8 @@ pub(crate) async fn bitpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
     let (name, bit @ 0..=1) = (args.next()?, args.integer()?) else {
         return Err(Error::new("The bit argument must be 1 or 0."));
     };
-    let (bitmap, has_end) = (StoredString::open(db, name).await?, args.len() >= 2);
+    let bitmap = StoredString::open(db, name).await?;
+    let has_end = args.len() >= 2;
     let (first, unit, last) = match args.len() {
         _ if !bitmap.exists() => return Ok(Reply::Integer(-bit)),
         0 => (0, 8, -1),
@@ -47,7 +48,8 @@ pub(crate) async fn bitpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
         _ => return Err(Error::SYNTAX),
     };
     let bits = bit_range(first, last, unit, bitmap.len());
-    let (mut next, mut found) = (bits.start, None);
+    let mut next = bits.start;
+    let mut found = None;
     let mut search = |offset: usize, part: &[u8]| {
         if bit == 0 && offset * 8 > next {
             return ControlFlow::Break(());
@@ -66,13 +68,15 @@ pub(crate) async fn bitpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
 }
 
 pub(crate) async fn bitop(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (operation, target) = (args.word().unwrap_or_default(), args.next()?);
+    let operation = args.word().unwrap_or_default();
+    let target = args.next()?;
     match operation.as_str() {
         "not" if args.len() > 1 => return Err(Error::new("BITOP NOT must be called with a single source key.")),
         "and" | "or" | "xor" | "not" => {}
         _ => return Err(Error::SYNTAX),
     }
-    let (mut pages, mut len) = (Pages::new(), 0);
+    let mut pages = Pages::new();
+    let mut len = 0;
     for (position, name) in args.iter().enumerate() {
         // Only the result and one source are in memory at a time.
         let memory = db.txn.savepoint();

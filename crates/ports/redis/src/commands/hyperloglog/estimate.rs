@@ -15,7 +15,8 @@ pub(super) fn register_of(element: &[u8]) -> (usize, u8) {
 fn murmur(bytes: &[u8]) -> u64 {
     let multiply = |word: u64| word.wrapping_mul(0xc6a4_a793_5bd1_e995);
     let shift = |word: u64| word ^ (word >> 47);
-    let ((words, tail), mut hash) = (bytes.as_chunks(), SEED ^ multiply(bytes.len() as u64));
+    let (words, tail) = bytes.as_chunks();
+    let mut hash = SEED ^ multiply(bytes.len() as u64);
     for word in words {
         hash = multiply(hash ^ multiply(shift(multiply(u64::from_le_bytes(*word)))));
     }
@@ -29,26 +30,35 @@ fn murmur(bytes: &[u8]) -> u64 {
 pub(super) fn count(registers: &[u8]) -> i64 {
     let mut histogram = [0_u32; 64];
     registers.iter().for_each(|value| histogram[usize::from(*value)] += 1);
-    let (histogram, m) = (histogram.map(f64::from), REGISTERS as f64);
+    let histogram = histogram.map(f64::from);
+    let m = REGISTERS as f64;
     let full = m * tau(1.0 - histogram[RANK_BITS + 1] / m);
     let sum = histogram[1..=RANK_BITS].iter().rfold(full, |sum, count| (sum + count) / 2.0);
     (std::f64::consts::LOG2_E / 2.0 * m * m / (sum + m * sigma(histogram[0] / m))).round() as i64
 }
 
 fn sigma(mut x: f64) -> f64 {
-    let (mut sum, mut previous, mut weight) = (x, f64::NAN, 1.0);
+    let mut sum = x;
+    let mut previous = f64::NAN;
+    let mut weight = 1.0;
     while sum != previous {
         x *= x;
-        (previous, sum, weight) = (sum, sum + x * weight, 2.0 * weight);
+        previous = sum;
+        sum += x * weight;
+        weight = 2.0 * weight;
     }
     sum
 }
 
 fn tau(mut x: f64) -> f64 {
-    let (mut sum, mut previous, mut weight) = (1.0 - x, f64::NAN, 0.5);
+    let mut sum = 1.0 - x;
+    let mut previous = f64::NAN;
+    let mut weight = 0.5;
     while sum != previous {
         x = x.sqrt();
-        (previous, sum, weight) = (sum, sum - (1.0 - x) * (1.0 - x) * weight, weight / 2.0);
+        previous = sum;
+        sum = sum - (1.0 - x) * (1.0 - x) * weight;
+        weight = weight / 2.0;
     }
     sum / 3.0
 }

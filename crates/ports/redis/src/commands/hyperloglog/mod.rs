@@ -13,7 +13,8 @@ use crate::{Args, Db, Reply, Result};
 pub(crate) async fn pfadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let name = args.next()?;
     let (old, expire_at) = load(db, name).await?;
-    let (mut sketch, mut is_changed) = (decode(old.as_deref())?, old.is_none());
+    let mut sketch = decode(old.as_deref())?;
+    let mut is_changed = old.is_none();
     for element in args.rest() {
         is_changed |= sketch.add(element);
     }

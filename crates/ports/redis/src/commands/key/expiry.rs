@@ -50,7 +50,8 @@ pub(crate) async fn ttl(db: &mut Db<'_>, mut args: Args<'_>, unit: Unit) -> Resu
 }
 
 pub(crate) async fn expire(db: &mut Db<'_>, mut args: Args<'_>, unit: Unit) -> Result<Reply> {
-    let (name, mut time) = (args.next()?, Args(args.take(1)?));
+    let name = args.next()?;
+    let mut time = Args(args.take(1)?);
     let condition = Condition::parse(args)?;
     let at = unit.unix_ms(time.integer()?, db.now_ms()).ok_or_else(|| invalid_time(db.command))?;
     let Some(meta) = db.meta(name).await?.filter(|meta| condition.allows(meta.expire_at, at)) else {

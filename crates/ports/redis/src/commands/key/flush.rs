@@ -36,7 +36,9 @@ async fn flush(client: &mut Client, mut args: Args<'_>, indexes: std::ops::Range
 
 /// Returns `false`, and changes nothing, if one of the databases was created meanwhile.
 async fn try_flush(client: &mut Client, indexes: std::ops::Range<u8>) -> Result<bool> {
-    let (session, mut stores, mut missing) = (client.session()?.clone(), Vec::new(), Vec::new());
+    let session = client.session()?.clone();
+    let mut stores = Vec::new();
+    let mut missing = Vec::new();
     for index in indexes.clone() {
         let Some(store) = client.node.databases.existing(index).await? else {
             missing.push(client.node.databases.keyspace_name(index).to_owned());

@@ -33,7 +33,8 @@ pub(crate) async fn object(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
 /// `USAGE` estimates the bytes of a key's live rows before compression.
 pub(crate) async fn memory(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     subcommand(&mut args, "memory", &["usage"])?;
-    let (name, mut samples) = (args.next().map_err(|_| Error::arity("memory|usage"))?, SAMPLES);
+    let name = args.next().map_err(|_| Error::arity("memory|usage"))?;
+    let mut samples = SAMPLES;
     while args.flag("samples") {
         samples = usize::try_from(args.integer()?).map_err(|_| Error::SYNTAX)?;
     }

@@ -16,7 +16,8 @@ const MAX_PAGES: usize = 8;
 
 /// Counts only the keys that the user may read, because workers with a prefix grant call it when they start.
 pub(crate) async fn dbsize(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
-    let (mut ranges, mut count) = (Vec::new(), 0);
+    let mut ranges = Vec::new();
+    let mut count = 0;
     if let (Some(session), Some(keyspace)) = (&db.context.session, db.txn.keyspace()) {
         let permissions = Box::pin(session.caller().refreshed_permissions()).await?;
         ranges.extend(permissions.keys.of(keyspace).read.clip(&rows::with_prefix(b"")));
@@ -37,7 +38,8 @@ pub(crate) async fn keys(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let pattern = Pattern::new(args.next()?)?;
     let range = readable(db, pattern).await?;
     db.txn.validate_range(range.clone())?;
-    let (mut rest, mut found) = (Some(range), Vec::new());
+    let mut rest = Some(range);
+    let mut found = Vec::new();
     while rest.is_some() {
         found.extend(next_names(db, &mut rest, pattern, PAGE_ROWS).await?);
     }
@@ -45,7 +47,8 @@ pub(crate) async fn keys(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
-    let (all, source) = (readable(db, Pattern::ALL).await?, db.txn.keyspace().map(Source::Keys));
+    let all = readable(db, Pattern::ALL).await?;
+    let source = db.txn.keyspace().map(Source::Keys);
     let mut draws = Draws::spare(db, source);
     if !draws.is_empty() {
         let rows = db.txn.put_after(&all, draws.at).await?;
@@ -70,7 +73,8 @@ pub(crate) async fn randomkey(db: &mut Db<'_>, _: Args<'_>) -> Result<Reply> {
 /// Scans the names in `all` from `start` on.
 async fn draw(db: &mut Db<'_>, all: &Interval, start: Bytes) -> Result<Draws> {
     let first_row = if start.is_empty() { all.start().clone() } else { rows::plain_key(&start) };
-    let (mut sampler, mut rest) = (Sampler::new(1, None), Interval::new(first_row, all.end().clone()).ok());
+    let mut sampler = Sampler::new(1, None);
+    let mut rest = Interval::new(first_row, all.end().clone()).ok();
     let mut resume = Bytes::new();
     while let Some(range) = rest {
         let mut names;
@@ -79,7 +83,8 @@ async fn draw(db: &mut Db<'_>, all: &Interval, start: Bytes) -> Result<Draws> {
             && sampler.is_done()
             && let Some(last) = names.pop()
         {
-            (resume, rest) = (last, None);
+            resume = last;
+            rest = None;
         }
         db.txn.hold(names.iter().map(|name| sampler.offer(name)).sum())?;
     }
@@ -122,7 +127,8 @@ async fn next_names(
     for _ in 0..MAX_PAGES {
         let Some(range) = rest.take_if(|_| count > 0) else { break };
         let (names, next) = db.names(range, count).await?;
-        (*rest, count) = (next, count - names.len());
+        *rest = next;
+        count = count - names.len();
         for name in names {
             let name = db.whole_name(name).await?;
             if pattern.matches(&name).await {

@@ -43,7 +43,9 @@ pub(crate) async fn renamenx(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn copy(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (from, to, mut replace) = (args.next()?, args.next()?, false);
+    let from = args.next()?;
+    let to = args.next()?;
+    let mut replace = false;
     while let Some(word) = args.word() {
         match word.as_str() {
             "replace" => replace = true,
@@ -62,7 +64,8 @@ pub(crate) async fn copy(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 }
 
 async fn move_key(db: &mut Db<'_>, mut args: Args<'_>, replace: bool) -> Result<bool> {
-    let (from, to) = (args.next()?, args.next()?);
+    let from = args.next()?;
+    let to = args.next()?;
     let meta = db.meta(from).await?.ok_or(Error::NO_SUCH_KEY)?;
     Ok(from != to && copy_key(db, &meta, from, to, replace).await? && db.remove(from).await?.is_some())
 }
@@ -79,7 +82,8 @@ async fn copy_key(db: &mut Db<'_>, meta: &KeyMeta, from: &Bytes, to: &Bytes, rep
         db.remove(to).await?;
         db.store(to, meta).await?;
     } else {
-        let (mut map, mut copy) = (Map::open(db, from, meta.kind()).await?, Map::replace(db, to, meta.kind()).await?);
+        let mut map = Map::open(db, from, meta.kind()).await?;
+        let mut copy = Map::replace(db, to, meta.kind()).await?;
         map.copy_to(db, &mut copy).await?;
         if meta.kind() == Kind::Stream {
             Box::pin(copy_groups(db, &mut map, &mut copy)).await?;

@@ -102,14 +102,19 @@ impl List {
     /// The occurrences of `value`, in the order of the search.
     pub(super) async fn find(&self, db: &mut Db<'_>, value: &Bytes, search: Search) -> Result<Vec<Found>> {
         let Search { from, mut skip, count, depth } = search;
-        let (len, count) = (self.len(), if count == 0 { usize::MAX } else { count });
+        let len = self.len();
+        let count = if count == 0 { usize::MAX } else { count };
         let depth = if depth == 0 { len } else { depth.min(len) };
-        let (mut found, mut searched, mut span) = (Vec::new(), 0, self.span());
+        let mut found = Vec::new();
+        let mut searched = 0;
+        let mut span = self.span();
         while searched < depth && found.len() < count {
             let step = (3 * searched).max(FIRST_SEARCH_VALUES).max(count as u64).min(depth - searched);
-            let (goal, mut last) = (searched + step, (0, Bytes::new()));
+            let goal = searched + step;
+            let mut last = (0, Bytes::new());
             let mut visit = |element: Bytes, other: &Bytes| {
-                (last, searched) = ((from.orient(searched..searched + 1, len).start, element), searched + 1);
+                last = (from.orient(searched..searched + 1, len).start, element);
+                searched += 1;
                 if other != value {
                     return ControlFlow::Continue(0);
                 }
@@ -140,7 +145,8 @@ impl List {
         // A row that a trim has left at a fraction would reappear if a push passed it, so a push overwrites it instead.
         let mut trimmed = Vec::new();
         if self.has_gaps() {
-            let (front, count) = (self.0.type_state[FRONT], values.len() as u64);
+            let front = self.0.type_state[FRONT];
+            let count = values.len() as u64;
             let reach =
                 Span { start: integer(front.wrapping_sub(count)), end: Some(integer(self.back().wrapping_add(count))) };
             trimmed = Box::pin(self.0.trimmed(db, &reach, !end.is_back(), values.len())).await?;
@@ -190,8 +196,10 @@ impl List {
     /// Inserts that keep halving one gap use up a digit every 32 times. Once a position would be too long, its
     /// neighbours are renumbered. A wider renumbering must free more digits, which makes it rarer.
     async fn insert_at(&mut self, db: &mut Db<'_>, cut: Bytes, value: &Bytes, shorter: usize) -> Result<bool> {
-        let (before, after) = (Span::all().beyond(&cut, true), Span { start: cut, end: None });
-        let (mut renumbered, mut max_bytes) = (0, position::MAX_BYTES);
+        let before = Span::all().beyond(&cut, true);
+        let after = Span { start: cut, end: None };
+        let mut renumbered = 0;
+        let mut max_bytes = position::MAX_BYTES;
         while renumbered < shorter {
             let mut below = self.0.range(db, &before, true, renumbered + 1).await?;
             let mut above = self.0.range(db, &after, false, renumbered + 1).await?;
@@ -207,7 +215,8 @@ impl List {
                 }
                 return Ok(true);
             }
-            (renumbered, max_bytes) = (FIRST_RENUMBERED.max(4 * renumbered), max_bytes.saturating_sub(3 * DIGIT_BYTES));
+            renumbered = FIRST_RENUMBERED.max(4 * renumbered);
+            max_bytes = max_bytes.saturating_sub(3 * DIGIT_BYTES);
         }
         Ok(false)
     }
@@ -215,7 +224,8 @@ impl List {
     /// Removes ascending occurrences. Without gaps, the longest run of kept values stays in place, and the others move
     /// towards it.
     pub(super) async fn remove(&mut self, db: &mut Db<'_>, found: &[Found]) -> Result<()> {
-        let (len, indexes) = (self.len(), Vec::from_iter(found.iter().map(|(index, _)| *index)));
+        let len = self.len();
+        let indexes = Vec::from_iter(found.iter().map(|(index, _)| *index));
         let run = longest_run(&indexes, len);
         if self.opens_gaps(db, len - (run.end - run.start) - found.len() as u64) {
             for (_, element) in found {
@@ -237,7 +247,8 @@ impl List {
     pub async fn trim(&mut self, db: &mut Db<'_>, indexes: Range<u64>) -> Result<()> {
         let kept = indexes.end - indexes.start;
         if self.0.should_narrow(db, self.len() - kept) {
-            let (first, last) = (self.position(db, indexes.start).await?, self.position(db, indexes.end - 1).await?);
+            let first = self.position(db, indexes.start).await?;
+            let last = self.position(db, indexes.end - 1).await?;
             self.end_with(End::Front, &first)?;
             self.end_with(End::Back, &last)?;
             return self.0.narrow(db, &first, &last, kept).await;
@@ -245,7 +256,8 @@ impl List {
         if should_rebuild(db, self.len() - kept, kept) {
             let values = self.read(db, indexes, End::Front).await?;
             self.0.clear(db);
-            (self.0.type_state[HAS_GAPS], self.0.type_state[BACK]) = (0, 0);
+            self.0.type_state[HAS_GAPS] = 0;
+            self.0.type_state[BACK] = 0;
             return self.push(db, End::Back, &values).await;
         }
         self.shorten(db, End::Back, self.len() - indexes.end).await?;
@@ -280,7 +292,8 @@ impl List {
     /// Decides whether a change leaves gaps instead of moving `moved` values, and marks the list if so.
     fn opens_gaps(&mut self, db: &Db<'_>, moved: u64) -> bool {
         if !self.has_gaps() && moved > MAX_MOVED && self.0.allows_gaps(db) {
-            (self.0.type_state[BACK], self.0.type_state[HAS_GAPS]) = (self.back(), 1);
+            self.0.type_state[BACK] = self.back();
+            self.0.type_state[HAS_GAPS] = 1;
         }
         self.has_gaps() && moved > 0
     }

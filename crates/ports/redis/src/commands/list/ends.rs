@@ -72,7 +72,8 @@ async fn take(db: &mut Db<'_>, name: &[u8], end: End, count: usize) -> Result<Ve
 /// Runs `LMOVE`, `RPOPLPUSH` and their blocking forms. Each has a fixed arity, so the number of arguments decides which
 /// parts of `source target [from to] [timeout]` are present.
 pub(crate) async fn lmove(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (source, target) = (args.next()?, args.next()?);
+    let source = args.next()?;
+    let target = args.next()?;
     let (from, to) = match args.len() {
         0 | 1 => (End::Back, End::Front),
         _ => (End::parse(&mut args, ENDS)?, End::parse(&mut args, ENDS)?),

@@ -27,21 +27,31 @@ pub(crate) async fn lindex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
 }
 
 pub(crate) async fn lrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, first, last) = (args.next()?, args.integer()?, args.integer()?);
+    let name = args.next()?;
+    let first = args.integer()?;
+    let last = args.integer()?;
     let list = List::open(db, name).await?;
     Ok(Reply::array(list.read(db, indexes(first, last, list.len()), End::Front).await?))
 }
 
 pub(crate) async fn lpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, value) = (args.next()?, args.next()?);
-    let (mut search, mut has_count) = (Search::FIRST, false);
+    let name = args.next()?;
+    let value = args.next()?;
+    let mut search = Search::FIRST;
+    let mut has_count = false;
     while let Some(option) = args.word() {
         match option.as_str() {
             "rank" => match args.integer()? {
                 0 => return Err(ZERO_RANK),
-                rank => (search.from, search.skip) = (counted_from(rank), rank.unsigned_abs() - 1),
+                rank => {
+                    search.from = counted_from(rank);
+                    search.skip = rank.unsigned_abs() - 1;
+                }
             },
-            "count" => (search.count, has_count) = (args.at_least(0, "COUNT can't be negative")?, true),
+            "count" => {
+                search.count = args.at_least(0, "COUNT can't be negative")?;
+                has_count = true;
+            }
             "maxlen" => search.depth = args.at_least(0, "MAXLEN can't be negative")? as u64,
             _ => return Err(Error::SYNTAX),
         }
@@ -62,8 +72,10 @@ pub(crate) async fn lset(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn linsert(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, side) = (args.next()?, End::parse(&mut args, ["before", "after"])?);
-    let (pivot, value) = (args.next()?, args.next()?);
+    let name = args.next()?;
+    let side = End::parse(&mut args, ["before", "after"])?;
+    let pivot = args.next()?;
+    let value = args.next()?;
     let mut list = List::open(db, name).await?;
     let Some(pivot) = list.find(db, pivot, Search::FIRST).await?.pop() else {
         return Ok(Reply::Integer(if list.is_empty() { 0 } else { -1 }));
@@ -73,7 +85,9 @@ pub(crate) async fn linsert(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply
 }
 
 pub(crate) async fn lrem(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, count, value) = (args.next()?, args.integer()?, args.next()?);
+    let name = args.next()?;
+    let count = args.integer()?;
+    let value = args.next()?;
     let mut list = List::open(db, name).await?;
     let search = Search { from: counted_from(count), count: count.unsigned_abs() as usize, ..Search::FIRST };
     let mut found = list.find(db, value, search).await?;
@@ -84,7 +98,9 @@ pub(crate) async fn lrem(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn ltrim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, first, last) = (args.next()?, args.integer()?, args.integer()?);
+    let name = args.next()?;
+    let first = args.integer()?;
+    let last = args.integer()?;
     let mut list = List::open(db, name).await?;
     db.note_if(!list.is_empty(), 'l', "ltrim", name);
     list.trim(db, indexes(first, last, list.len())).await?;

@@ -32,8 +32,10 @@ pub(super) fn ceiling(position: &[u8]) -> Result<u64> {
 pub(super) fn between(low: &[u8], mut high: &[u8], count: u64) -> Vec<Bytes> {
     let mut prefix = Vec::<u8>::new();
     loop {
-        let (below, above) = (digit(low, prefix.len()), digit(high, prefix.len()));
-        let (min, max) = (below.unwrap_or(0), above.unwrap_or(u64::MAX));
+        let below = digit(low, prefix.len());
+        let above = digit(high, prefix.len());
+        let min = below.unwrap_or(0);
+        let max = above.unwrap_or(u64::MAX);
         let distance = (max - min) / (count + 1);
         if distance > 0 {
             let first = match (below, above, count) {

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn an_entry_has_these_bytes() {
-        let (fields, stored) = (["ab".into(), Bytes::new()], Bytes::from_static(b"\0\0\0\x02ab\0\0\0\0"));
+        let fields = ["ab".into(), Bytes::new()];
+        let stored = Bytes::from_static(b"\0\0\0\x02ab\0\0\0\0");
         assert_eq!(Id::new(258, 3).encode(), b"\0\0\0\0\0\0\x01\x02\0\0\0\0\0\0\0\x03"[..]);
         assert_eq!(encode(&fields), stored);
         assert!(decode(stored.slice(..5)).is_err() && decode(stored.slice(..7)).is_err());

@@ -25,7 +25,8 @@ pub(crate) async fn xinfo(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
             groups::describe_groups(db, &mut stream, None).await
         }
         ("consumers", 2) => {
-            let (key, mut stream) = (&args.rest()[0], existing(db, &mut args).await?);
+            let key = &args.rest()[0];
+            let mut stream = existing(db, &mut args).await?;
             groups::describe_consumers(db, &mut stream, key, args.next()?).await
         }
         ("help", 0) => Ok(Reply::array(HELP.map(Reply::simple))),
@@ -52,7 +53,8 @@ fn full_count(mut args: Args<'_>, subcommand: &str) -> Result<Option<usize>> {
 
 async fn describe(db: &mut Db<'_>, mut stream: Stream, full_count: Option<usize>) -> Result<Reply> {
     // There is no radix tree, but some clients read the fields by position.
-    let (all, blocks) = (Span::all(), stream.map.len().div_ceil(BLOCK_ENTRIES));
+    let all = Span::all();
+    let blocks = stream.map.len().div_ceil(BLOCK_ENTRIES);
     let mut fields: Vec<(&str, Reply)> = vec![
         ("length", stream.map.len().into()),
         ("radix-tree-keys", blocks.into()),

@@ -13,9 +13,12 @@ use crate::{Args, Db, Error, Reply, Result};
 const WOKEN_COUNT: usize = 1000;
 
 pub(crate) async fn range(db: &mut Db<'_>, mut args: Args<'_>, from: End) -> Result<Reply> {
-    let (name, first, last) = (args.next()?, args.next()?, args.next()?);
+    let name = args.next()?;
+    let first = args.next()?;
+    let last = args.next()?;
     let (start, end) = if from.is_back() { (last, first) } else { (first, last) };
-    let (span, mut count) = (Id::parse_bound(start, false)?.through(Id::parse_bound(end, true)?), usize::MAX);
+    let span = Id::parse_bound(start, false)?.through(Id::parse_bound(end, true)?);
+    let mut count = usize::MAX;
     while args.flag("count") {
         count = args.integer()?.try_into().unwrap_or(0);
     }
@@ -40,7 +43,10 @@ pub(crate) struct Options<'a> {
 
 impl<'a> Options<'a> {
     pub fn parse(mut args: Args<'a>, allows_group: bool, now_ms: i64) -> Result<Self> {
-        let (mut group, mut is_acknowledged, mut count, mut block) = (None, true, None, None);
+        let mut group = None;
+        let mut is_acknowledged = true;
+        let mut count = None;
+        let mut block = None;
         loop {
             match args.word().as_deref() {
                 Some("count") => count = usize::try_from(args.integer()?).ok().filter(|count| *count > 0),

@@ -6,7 +6,9 @@ use super::{Id, Stream, entry};
 use crate::{Args, Db, Error, Reply, Result};
 
 pub(crate) async fn xadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, mut trim, mut may_create) = (args.next()?, Trim::default(), true);
+    let name = args.next()?;
+    let mut trim = Trim::default();
+    let mut may_create = true;
     loop {
         if args.flag("nomkstream") {
             may_create = false;
@@ -28,7 +30,8 @@ pub(crate) async fn xadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     }
     let id = wanted.choose(stream.last, db.now_ms().unsigned_abs())?;
     stream.map.insert(db, id.encode(), entry::encode(args.rest())).await?;
-    (stream.last, stream.added) = (id, stream.added.saturating_add(1));
+    stream.last = id;
+    stream.added = stream.added.saturating_add(1);
     let has_trimmed = trim.apply(db, &mut stream).await? > 0;
     db.note_if(has_trimmed, 't', "xtrim", name);
     stream.save(db).await?;
@@ -36,7 +39,8 @@ pub(crate) async fn xadd(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn xtrim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, mut trim) = (args.next()?, Trim::default());
+    let name = args.next()?;
+    let mut trim = Trim::default();
     while trim.read(&mut args)? {}
     args.end()?;
     trim.validate(true)?;
@@ -52,7 +56,8 @@ pub(crate) async fn xdel(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
         return Ok(Reply::Integer(0));
     }
     let ids = Id::parse_distinct(&args)?;
-    let (before, values) = (stream.map.len(), stream.values(db, &ids).await?);
+    let before = stream.map.len();
+    let values = stream.values(db, &ids).await?;
     for (id, _) in ids.into_iter().zip(values).filter(|(_, value)| value.is_some()) {
         stream.map.delete(db, &id.encode()).await?;
         stream.max_deleted = stream.max_deleted.max(id);
@@ -65,8 +70,10 @@ pub(crate) async fn xdel(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
 pub(crate) async fn xsetid(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
     let smaller =
         |what, than| Err(Error::new(format_args!("The {what} specified in XSETID is smaller than the {than}")));
-    let (name, last) = (args.next()?, Id::parse(args.next()?)?);
-    let (mut added, mut max_deleted) = (None, Id::MIN);
+    let name = args.next()?;
+    let last = Id::parse(args.next()?)?;
+    let mut added = None;
+    let mut max_deleted = Id::MIN;
     while let Some(option) = args.word() {
         match option.as_str() {
             "entriesadded" => {
@@ -89,7 +96,8 @@ pub(crate) async fn xsetid(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
     if added.is_some_and(|added| added < stream.map.len()) {
         return smaller("entries_added", "target stream length");
     }
-    (stream.last, stream.added) = (last, added.unwrap_or(stream.added));
+    stream.last = last;
+    stream.added = added.unwrap_or(stream.added);
     if max_deleted != Id::MIN {
         stream.max_deleted = max_deleted;
     }

@@ -58,9 +58,11 @@ pub(crate) async fn getdel(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, options) = (args.next()?, Options::parse(args, "getex")?);
+    let name = args.next()?;
+    let options = Options::parse(args, "getex")?;
     let Some(meta) = db.meta(name).await? else { return Ok(Reply::Null) };
-    let (value, before) = (StoredString::of(db, name, Some(&meta)).await?.value(db).await?, meta.expire_at);
+    let value = StoredString::of(db, name, Some(&meta)).await?.value(db).await?;
+    let before = meta.expire_at;
     let expire_at = match options.expiry {
         None | Some(Expiry::Keep) => before,
         Some(expiry) => expiry.resolve(db.now_ms(), "getex")?,
@@ -77,7 +79,8 @@ pub(crate) async fn getex(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> 
 }
 
 pub(crate) async fn set(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, value) = (args.next()?, args.next()?);
+    let name = args.next()?;
+    let value = args.next()?;
     let Options { must_exist, returns_old, expiry } = Options::parse(args, "set")?;
     let expire_at = expiry.unwrap_or(Expiry::Never).resolve(db.now_ms(), "set")?;
     let keeps_expiry = matches!(expiry, Some(Expiry::Keep));
@@ -153,7 +156,9 @@ pub(crate) async fn strlen(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn getrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, start, end) = (args.next()?, args.integer()?, args.integer()?);
+    let name = args.next()?;
+    let start = args.integer()?;
+    let end = args.integer()?;
     let string = StoredString::open(db, name).await?;
     let range = if start < 0 && end < start { 0..0 } else { offsets(start, end, string.len()) };
     Ok(string.read(db, range).await?.into())
@@ -164,7 +169,9 @@ pub(crate) async fn append(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 pub(crate) async fn setrange(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, offset, part) = (args.next()?, args.integer()?, args.next()?);
+    let name = args.next()?;
+    let offset = args.integer()?;
+    let part = args.next()?;
     let offset = usize::try_from(offset).map_err(|_| Error::new("offset is out of range"))?;
     if part.is_empty() {
         return Ok(StoredString::open(db, name).await?.len().into());

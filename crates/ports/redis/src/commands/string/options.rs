@@ -23,7 +23,9 @@ pub(super) enum Expiry<'a> {
 impl<'a> Options<'a> {
     /// An option may be repeated, but not combined with one of its alternatives.
     pub fn parse(mut args: Args<'a>, command: &str) -> Result<Self> {
-        let (mut options, mut expiry_word, is_set) = (Self::default(), None, command == "set");
+        let mut options = Self::default();
+        let mut expiry_word = None;
+        let is_set = command == "set";
         while let Some(word) = args.word() {
             match word.as_str() {
                 "nx" if is_set && options.must_exist != Some(true) => options.must_exist = Some(false),

@@ -24,7 +24,8 @@ pub(crate) async fn zintercard(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Re
 /// Stores the result in `target`, or else returns it.
 async fn run(db: &mut Db<'_>, target: Option<&Bytes>, mut args: Args<'_>, operation: Operation) -> Result<Reply> {
     let mut operands = open_operands(db, &mut args).await?;
-    let (mut aggregate, mut with_scores) = (Aggregate::Sum, false);
+    let mut aggregate = Aggregate::Sum;
+    let mut with_scores = false;
     while let Some(option) = args.word() {
         match option.as_str() {
             "withscores" if target.is_none() => with_scores = true,

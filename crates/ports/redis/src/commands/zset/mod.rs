@@ -78,13 +78,16 @@ pub(crate) async fn zincrby(db: &mut Db<'_>, args: Args<'_>) -> Result<Reply> {
 }
 
 async fn add(db: &mut Db<'_>, mut args: Args<'_>, flags: Flags) -> Result<Reply> {
-    let (name, flags) = (args.next()?, flags.parse(&mut args)?);
+    let name = args.next()?;
+    let flags = flags.parse(&mut args)?;
     let pairs = args.chunks(2).map(|pair| Some((parse_float(&pair[0])?, pair[1].clone())));
     let (scores, members): (Vec<_>, Vec<_>) = pairs.collect::<Option<_>>().ok_or(Error::NOT_FLOAT)?;
     let mut set = SortedSet::open(db, name).await?;
     let stored = set.scores(db, &members).await?;
     // A repeated member sees the score that its earlier pair wrote.
-    let (mut written, mut count, mut new) = (BTreeMap::new(), 0, None);
+    let mut written = BTreeMap::new();
+    let mut count = 0;
+    let mut new = None;
     for ((member, given), stored) in members.into_iter().zip(scores).zip(stored) {
         let old = written.get(&member).copied().or(stored);
         new = flags.apply(old, given)?;
@@ -127,7 +130,8 @@ pub(crate) async fn rank(db: &mut Db<'_>, mut args: Args<'_>, from: End) -> Resu
 }
 
 pub(crate) async fn zrandmember(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, sample) = (args.next()?, Sample::parse(args, Some("withscores"))?);
+    let name = args.next()?;
+    let sample = Sample::parse(args, Some("withscores"))?;
     let drawn = SortedSet::open(db, name).await?.sample(db, sample).await?;
     Ok(sample.reply(db, drawn))
 }

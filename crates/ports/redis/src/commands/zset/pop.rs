@@ -7,7 +7,8 @@ use crate::{Args, Db, Reply, Result};
 const ENDS: [&str; 2] = ["min", "max"];
 
 pub(crate) async fn pop(db: &mut Db<'_>, mut args: Args<'_>, end: End) -> Result<Reply> {
-    let (name, count) = (args.next()?, pop_count(args)?);
+    let name = args.next()?;
+    let count = pop_count(args)?;
     let entries = take(db, name, end, count.unwrap_or(1)).await?;
     Ok(if count.is_some() { db.pairs(entries) } else { Reply::array(entries.into_iter().flat_map(pair)) })
 }

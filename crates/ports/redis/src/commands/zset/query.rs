@@ -115,20 +115,28 @@ pub(super) struct Query<'a> {
 
 impl<'a> Query<'a> {
     pub fn parse(mut args: Args<'a>, form: Form) -> Result<Self> {
-        let (name, first, last) = (args.next()?, args.next()?, args.next()?);
+        let name = args.next()?;
+        let first = args.next()?;
+        let last = args.next()?;
         let (mut by, mut from) = if let Form::Fixed(by, from) = form { (Some(by), Some(from)) } else { (None, None) };
-        let (mut skip, mut limit, mut with_scores) = (0, -1, false);
+        let mut skip = 0;
+        let mut limit = -1;
+        let mut with_scores = false;
         while let Some(option) = args.word() {
             match option.as_str() {
                 "withscores" if form != Form::Store => with_scores = true,
-                "limit" if args.len() >= 2 => (skip, limit) = (args.integer()?, args.integer()?),
+                "limit" if args.len() >= 2 => {
+                    skip = args.integer()?;
+                    limit = args.integer()?;
+                }
                 "rev" if from.is_none() => from = Some(End::Back),
                 "byscore" if by.is_none() => by = Some(By::Score),
                 "bylex" if by.is_none() => by = Some(By::Lex),
                 _ => return Err(Error::SYNTAX),
             }
         }
-        let (by, from) = (by.unwrap_or(By::Rank), from.unwrap_or(End::Front));
+        let by = by.unwrap_or(By::Rank);
+        let from = from.unwrap_or(End::Front);
         if by == By::Rank && limit != -1 {
             return Err(Error::new(
                 "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -139,7 +147,8 @@ impl<'a> Query<'a> {
         }
         let (min, max) = if from.is_back() && by != By::Rank { (last, first) } else { (first, last) };
         // A negative offset skips everything, and a negative count is no limit.
-        let (skip, limit) = (skip.try_into().unwrap_or(u64::MAX), limit.try_into().unwrap_or(usize::MAX));
+        let skip = skip.try_into().unwrap_or(u64::MAX);
+        let limit = limit.try_into().unwrap_or(usize::MAX);
         Ok(Self { name, selection: Selection::parse(by, min, max)?, from, skip, limit, with_scores })
     }
 

@@ -22,13 +22,15 @@ pub(crate) async fn zrangestore(db: &mut Db<'_>, mut args: Args<'_>) -> Result<R
 }
 
 pub(crate) async fn count(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
-    let (name, selection) = (args.next()?, Selection::parse(by, args.next()?, args.next()?)?);
+    let name = args.next()?;
+    let selection = Selection::parse(by, args.next()?, args.next()?)?;
     let set = SortedSet::open(db, name).await?;
     Ok(selection.count(db, &set).await?.into())
 }
 
 pub(crate) async fn remove_range(db: &mut Db<'_>, mut args: Args<'_>, by: By) -> Result<Reply> {
-    let (name, selection) = (args.next()?, Selection::parse(by, args.next()?, args.next()?)?);
+    let name = args.next()?;
+    let selection = Selection::parse(by, args.next()?, args.next()?)?;
     let mut set = SortedSet::open(db, name).await?;
     let first = selection.inside(db, &set, LARGE_REMOVAL).await?;
     let is_large = first.len() as u64 == LARGE_REMOVAL;

@@ -79,7 +79,8 @@ impl SortedSet {
 
     /// The entries at `ranks`, which are counted and listed from `from`.
     pub async fn ranked(&self, db: &mut Db<'_>, ranks: Range<u64>, from: End) -> Result<Vec<Entry>> {
-        let (span, ranks) = (Span::prefix([BY_SCORE]), from.orient(ranks, self.len()));
+        let span = Span::prefix([BY_SCORE]);
+        let ranks = from.orient(ranks, self.len());
         ranked(db, &self.0, (&span, self.len()), ranks, from).await?.into_iter().map(decode).collect()
     }
 
@@ -142,7 +143,8 @@ pub(super) fn score_span(min: Bound<f64>, max: Bound<f64>) -> Span {
 }
 
 fn order_span(order: u8, start: Bound<Bytes>, end: Bound<Bytes>) -> Span {
-    let (span, order) = (Span::new(start, end), Span::prefix([order]));
+    let span = Span::new(start, end);
+    let order = Span::prefix([order]);
     Span { start: span.start.max(order.start), end: span.end.or(order.end) }
 }
 

@@ -80,7 +80,8 @@ impl Allowance {
             self.spent[Pool::Updates as usize] = self.share(Pool::Updates);
         } else if now >= *self.renewed.get_or_insert(now) + RENEWAL_PERIOD {
             self.spent = self.spent.map(|spent| grown.map_or(spent, |grown| spent.min(grown / shortage.nodes)));
-            (self.spent[Pool::Heartbeats as usize], self.renewed) = (0, Some(now));
+            self.spent[Pool::Heartbeats as usize] = 0;
+            self.renewed = Some(now);
         }
         growth
     }
@@ -93,7 +94,8 @@ impl Allowance {
     }
 
     pub fn fits(&self, pool: Pool, bytes: usize) -> bool {
-        let (share, spent) = (self.share(pool), self.spent[pool as usize]);
+        let share = self.share(pool);
+        let spent = self.spent[pool as usize];
         spent < share && spent + bytes <= share + OVERDRAFT_BYTES
     }
 
@@ -119,7 +121,8 @@ mod tests {
 
     #[test]
     fn only_admitted_growth_stops_workers_and_only_shrinking_renews_updates() {
-        let (mut allowance, start) = (Allowance::default(), Instant::now());
+        let mut allowance = Allowance::default();
+        let start = Instant::now();
         // Each minute: the MiB that this node has admitted on credit, the count, and the MiB of updates that then fit.
         let minutes = [
             (0, 200, Growth::Allowed, 5),

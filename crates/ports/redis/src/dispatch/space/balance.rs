@@ -46,9 +46,11 @@ impl Balance {
 
     /// Like [`Balance::earn`], while there is space. Nothing is spent then, so credit must not accumulate.
     pub fn renew(&mut self, tally: &Tally) {
-        (self.is_producer, self.refused) = (false, None);
+        self.is_producer = false;
+        self.refused = None;
         if tally.pops || tally.unschedules {
-            (self.store_bytes, self.update_bytes) = (self.store_bytes.min(KEPT_BYTES), 0);
+            self.store_bytes = self.store_bytes.min(KEPT_BYTES);
+            self.update_bytes = 0;
             self.earn(tally);
         } else if self.is_worker && tally.freed_bytes() > 0 {
             self.store_bytes = self.store_bytes.max(tally.freed_bytes() + COMMAND_BYTES);
@@ -72,6 +74,7 @@ impl Balance {
     /// Notes a refused store. Its pops then earn no stores, so a client that pops and pushes drains its queue.
     pub fn mark_producer(&mut self, tally: &Tally) {
         self.refused = tally.elements.first().map(|element| fingerprint(element));
-        (self.store_bytes, self.is_producer) = (0, true);
+        self.store_bytes = 0;
+        self.is_producer = true;
     }
 }

@@ -44,7 +44,8 @@ pub(super) fn grant(node: &Node, txn: &mut Txn, ids: &[u64], purpose: Purpose) -
     if ids.is_empty() || ids.len() > BATCH_ROWS {
         return false;
     }
-    let (savepoint, taken) = (txn.savepoint(), node.space.taken.lock());
+    let savepoint = txn.savepoint();
+    let taken = node.space.taken.lock();
     let fits = ids.iter().all(|id| write(txn, (*id, taken.credit(*id))).is_ok()) && txn.has_space(purpose);
     if fits {
         txn.release(savepoint)
@@ -56,10 +57,12 @@ pub(super) fn grant(node: &Node, txn: &mut Txn, ids: &[u64], purpose: Purpose) -
 
 /// Returns how much of a claim the rows have paid.
 pub(super) async fn pay(txn: &mut Txn, claim: &Claim) -> Result<usize> {
-    let (mut seen, mut owed) = (HashSet::new(), claim.bytes as usize);
+    let mut seen = HashSet::new();
+    let mut owed = claim.bytes as usize;
     let ids: Vec<_> = claim.ids.iter().copied().filter(|id| owed > 0 && seen.insert(*id)).take(BATCH_ROWS).collect();
     let keys: Vec<_> = ids.iter().copied().map(key).collect();
-    let (rows, mut slack_left) = (txn.get_many(&keys).await?, if claim.is_runaway { 0 } else { usize::MAX });
+    let rows = txn.get_many(&keys).await?;
+    let mut slack_left = if claim.is_runaway { 0 } else { usize::MAX };
     for (id, row) in ids.into_iter().zip(rows) {
         let Some(mut credit) = row.and_then(|row| Credit::decode(row.value).ok()) else { continue };
         if let paid @ 1.. = credit.pay(claim, owed, &mut slack_left) {
@@ -86,13 +89,15 @@ pub(crate) async fn keep_credit(node: &Node) {
 
 /// `jobs` has this node's ids, the latest first, and whether the row of each is stored.
 async fn update(node: &Node, database: u8, store: &Arc<Store>, jobs: &mut Vec<(u64, bool)>) -> Result<()> {
-    let (attachment, session) = (store.attachment(), store.attachment().background());
+    let attachment = store.attachment();
+    let session = store.attachment().background();
     if !shared::is_full(&session, attachment.id()) {
         return Ok(());
     }
     let quota = session.exceeded_quota(attachment.id()).map_or(usize::MAX, |(quota, _)| quota.bytes as usize);
     let capacity = ((quota >> 10) / (node.host.peers().len() + 1)).clamp(MIN_ROWS, MAX_ROWS);
-    let (mut seen, mut changes) = (HashSet::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut changes = Vec::new();
     jobs.splice(..0, node.space.taken.lock().take_latest(database));
     jobs.retain(|&(id, is_stored)| seen.insert(id) && (is_stored || seen.len() <= capacity));
     for (place, &(id, is_stored)) in jobs.iter().enumerate() {

@@ -9,7 +9,8 @@ const MAX_REPORT_BYTES: usize = 64 << 10;
 
 /// The pool for a unit that has this command and adds `bytes`. `value` is the command's longest argument.
 pub(super) fn pool(name: &str, key: &[u8], value: &[u8], bytes: usize) -> Option<Pool> {
-    let (has, key_has) = (|part: &str| contains(value, part), |part: &str| contains(key, part));
+    let has = |part: &str| contains(value, part);
+    let key_has = |part: &str| contains(key, part);
     Some(match name {
         // Sidekiq
         "lpush" if key_has("queue:") && has(r#""jid":"#) && has(r#""retry_count":"#) => Pool::Returns,

@@ -177,8 +177,8 @@ impl Admission {
     pub fn end_forwarded(&self, context: &Context, changes: &Changes, reply: &Reply) {
         let (Some(node), Some(session)) = (&context.node, &context.session) else { return };
         let Changes { pops, unschedules, .. } = *changes;
-        let (added_bytes, growth) =
-            (changes.added_bytes as usize, changes.added_bytes as isize - changes.removed_bytes as isize);
+        let added_bytes = changes.added_bytes as usize;
+        let growth = changes.added_bytes as isize - changes.removed_bytes as isize;
         let tally = Tally { pops, unschedules, growth, added_bytes, ..Tally::default() };
         account(session).balance.renew(&tally);
         if pops {
@@ -209,7 +209,8 @@ impl Unit<'_> {
     /// Earns and spends credit, and returns whether the unit is admitted. A refused unit earns nothing.
     async fn settle(&self, txn: &mut Txn) -> Result<bool> {
         let Self { node, session, keyspace, tally, .. } = *self;
-        let (growth, adds) = (shared::observe(node, session, keyspace), tally.added_bytes > 0);
+        let growth = shared::observe(node, session, keyspace);
+        let adds = tally.added_bytes > 0;
         let bytes = if adds || tally.pops { txn.grown_bytes().await?.saturating_sub(tally.event_bytes) } else { 0 };
         // A script may complete one job and take the next. It stops last, and not at all if it frees what it adds.
         let stops_at = if adds && !tally.removes { Growth::Excessive } else { Growth::Runaway };
@@ -270,7 +271,8 @@ impl Unit<'_> {
         // The open pool comes first, which keeps the others for the time when a producer has emptied it.
         let pools = [(!tally.only_stores()).then_some(Pool::Updates), is_worker.then_some(Pool::Excess), library];
         let spend = |pool| node.space.allowance(keyspace, |allowance| allowance.spend(pool, owed));
-        let (is_paid, is_retry) = (owed == 0 || pools.into_iter().flatten().any(spend), library == Some(Pool::Returns));
+        let is_paid = owed == 0 || pools.into_iter().flatten().any(spend);
+        let is_retry = library == Some(Pool::Returns);
         let wait = Wait { keyspace, bytes: if is_retry { owed } else { grown_bytes }, is_for_disk: false, is_retry };
         account(session).wait = (!is_paid && (is_retry || tally.completes)).then_some(wait);
         Ok(is_paid)

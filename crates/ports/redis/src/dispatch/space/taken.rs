@@ -156,7 +156,8 @@ impl TakenJobs {
         ids.retain(|id| {
             let Entry { credit, jobs, .. } = self.entry(database, *id);
             *jobs += usize::from(is_new_job);
-            let (bytes, slack_bytes) = (credit.bytes.max(bytes as u64), credit.slack_bytes.max(slack_bytes as u64));
+            let bytes = credit.bytes.max(bytes as u64);
+            let slack_bytes = credit.slack_bytes.max(slack_bytes as u64);
             *credit = if *jobs <= MAX_JOBS {
                 Credit { stores: STORES_PER_TAKE, bytes, slack_bytes }
             } else {
@@ -170,7 +171,8 @@ impl TakenJobs {
     /// Lets one more job with these bytes return. Producers may repeat old jobs, so only a job that has
     /// left a full database `is_owed` its size. Any other earns only slack, and only for a few copies.
     fn grant_unnamed(&mut self, database: Option<u8>, job: &[u8], is_owed: bool) -> Vec<u64> {
-        let (id, bytes) = (fingerprint(job), 2 * job.len() as u64 + OVERHEAD_BYTES);
+        let id = fingerprint(job);
+        let bytes = 2 * job.len() as u64 + OVERHEAD_BYTES;
         let credit = &mut self.entry(database, id).credit;
         let stores = (credit.stores + 1).min(if is_owed { u64::MAX } else { MAX_JOBS as u64 });
         *credit = match is_owed {
@@ -289,7 +291,8 @@ mod tests {
     fn a_job_pays_for_no_other_databases_quota_and_its_slack_can_run_out() {
         let mut taken = TakenJobs::default();
         taken.remember(Some(0), &Reply::array((0..100).map(|number| Reply::bulk(job(number)))), Take::default());
-        let (own, mut slack_left) = (2 * job(0).len(), 10);
+        let own = 2 * job(0).len();
+        let mut slack_left = 10;
         let paid = [(1, Some(1)), (1, Some(0)), (2, None)].map(|(number, database)| {
             taken.pay(&Claim { database, ..Claim::new(1, &[job(number).into()], 99_000, true) }, &mut slack_left)
         });

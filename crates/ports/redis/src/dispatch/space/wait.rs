@@ -37,7 +37,8 @@ impl Wait {
     /// Whether to run the unit again. Trying earlier is not harmless: once its lock has expired, BullMQ would give up
     /// the job, and take another that it cannot complete.
     pub fn is_over(self, client: &Client) -> bool {
-        let (Self { keyspace, bytes, is_retry, .. }, node) = (self, &client.node);
+        let Self { keyspace, bytes, is_retry, .. } = self;
+        let node = &client.node;
         let Some(session) = client.session().ok().filter(|one| shared::is_full(one, keyspace)) else { return true };
         let pool = if is_retry { Pool::Returns } else { Pool::Excess };
         (shared::observe(node, session, keyspace) < Growth::Runaway || is_retry)

@@ -22,7 +22,8 @@ impl Decoder<'_> {
         self.state.meter.check()?;
         match self.peek() {
             Some(b'[' | b'{') if depth == self.state.json.get().decode_depth => {
-                let (depth, at) = (depth + 1, self.position());
+                let depth = depth + 1;
+                let at = self.position();
                 Err(Error::runtime(format!("Found too many nested data structures ({depth}) at character {at}")))
             }
             _ if self.eat(b'[') => self.table(b']', depth + 1),
@@ -33,7 +34,8 @@ impl Decoder<'_> {
     }
 
     fn table(&mut self, end: u8, depth: usize) -> Result<Value> {
-        let (table, mut len) = (self.lua.create_table()?, 0);
+        let table = self.lua.create_table()?;
+        let mut len = 0;
         while !self.eat(end) {
             if len > 0 && !self.eat(b',') {
                 return Err(self.expected(if end == b']' { "comma or array end" } else { "comma or object end" }));

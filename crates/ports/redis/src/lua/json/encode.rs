@@ -87,11 +87,13 @@ impl Encoder<'_> {
 
     /// The table's length if it encodes as a JSON array. `None` for an object, which includes the empty table.
     fn array_len(&self, table: &Table) -> Result<Option<usize>> {
-        let (mut len, mut items) = (0, 0usize);
+        let mut len = 0;
+        let mut items = 0usize;
         for pair in table.pairs::<Value, Value>() {
             self.meter.check()?;
             let Value::Integer(index @ 1..) = pair?.0 else { return Ok(None) };
-            (len, items) = (len.max(index as usize), items + 1);
+            len = len.max(index as usize);
+            items += 1;
         }
         let Settings { sparse_convert, sparse_ratio, sparse_safe, .. } = self.settings;
         let is_sparse = sparse_ratio > 0 && len > items.saturating_mul(sparse_ratio).max(sparse_safe);

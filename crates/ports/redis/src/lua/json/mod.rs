@@ -54,7 +54,8 @@ pub fn define(library: &Library<'_>) -> Result<()> {
     library.add("encode_sparse_array", |_, state, (convert, ratio, safe): (Value, Option<usize>, Option<usize>)| {
         let old = state.json.get();
         let sparse_convert = switch(convert, old.sparse_convert)?;
-        let (sparse_ratio, sparse_safe) = (ratio.unwrap_or(old.sparse_ratio), safe.unwrap_or(old.sparse_safe));
+        let sparse_ratio = ratio.unwrap_or(old.sparse_ratio);
+        let sparse_safe = safe.unwrap_or(old.sparse_safe);
         state.json.set(Settings { sparse_convert, sparse_ratio, sparse_safe, ..old });
         Ok((sparse_convert, sparse_ratio, sparse_safe))
     })

@@ -45,7 +45,8 @@ impl Encoder<'_> {
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        let (mut len, mut highest) = (0, 0);
+        let mut len = 0;
+        let mut highest = 0;
         table.for_each(|key: Value, _: Value| {
             len += 1;
             highest = key.as_u64().filter(|index| *index > 0).unwrap_or(u64::MAX).max(highest);
@@ -65,7 +66,8 @@ impl Encoder<'_> {
     /// Writes `bits` in the first width that holds `magnitude`. Each marker after the given one doubles the width.
     fn sized(&mut self, mut marker: u8, mut width: usize, magnitude: u64, bits: u64) {
         while width < 8 && magnitude >> (8 * width) != 0 {
-            (marker, width) = (marker + 1, width * 2);
+            marker += 1;
+            width = width * 2;
         }
         self.bytes.push(marker);
         self.bytes.extend_from_slice(&bits.to_be_bytes()[8 - width..]);

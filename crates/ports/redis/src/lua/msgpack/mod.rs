@@ -25,10 +25,12 @@ pub fn define(library: &Library<'_>) -> Result<()> {
 
 /// Without a limit or an offset, returns all values. Otherwise the next offset comes first, or -1 at the end.
 fn unpack(lua: &Lua, state: &State, (input, limit, offset): (LuaString, usize, Option<usize>)) -> Result<MultiValue> {
-    let (input, offset) = (input.as_bytes(), offset.unwrap_or(0));
+    let input = input.as_bytes();
+    let offset = offset.unwrap_or(0);
     let beyond = || Error::runtime(format!("Start offset {offset} greater than input length {}.", input.len()));
     let mut decoder = Decoder { lua, meter: &state.meter, rest: input.get(offset..).ok_or_else(beyond)? };
-    let (mut values, wants_all) = (MultiValue::new(), limit == 0 && offset == 0);
+    let mut values = MultiValue::new();
+    let wants_all = limit == 0 && offset == 0;
     while !decoder.rest.is_empty() && (wants_all || values.len() < limit) {
         if values.len() == MAX_RESULTS {
             return Err(Error::runtime("too many return values at once; use unpack_one or unpack_limit instead."));

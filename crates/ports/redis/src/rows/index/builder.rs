@@ -33,7 +33,8 @@ pub(in crate::rows) async fn build(store: &Arc<Store>) {
 async fn cut_leaf(store: &Arc<Store>, meta_key: Bytes, element: Bytes) -> drover_kit::adapter::Result<()> {
     let mut next = Some(element);
     while let Some(element) = next {
-        let (started, key) = (Instant::now(), meta_key.clone());
+        let started = Instant::now();
+        let key = meta_key.clone();
         let job = Job::from_fn(vec![], vec![meta_key.clone()], move |txn| {
             Box::pin(step(txn, key.clone(), element.clone()).map_err(native))
         });
@@ -55,7 +56,8 @@ pub(super) async fn step(txn: &mut Txn, meta_key: Bytes, element: Bytes) -> Resu
     if count <= LONG_SCAN {
         return Ok(None);
     }
-    let (mut elements, mut bytes) = (Vec::new(), 0);
+    let mut elements = Vec::new();
+    let mut bytes = 0;
     let mut visit = |element: Bytes, value: &Bytes| {
         bytes += element.len() + value.len();
         elements.push(Bytes::copy_from_slice(&element[..element.len().min(START_BYTES)]));

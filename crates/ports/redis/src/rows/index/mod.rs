@@ -120,9 +120,12 @@ impl Index {
 
     /// Descends to a leaf, with one read for each level below the root.
     pub async fn find(&self, txn: &mut Txn, target: Target<'_>) -> Result<Leaf> {
-        let (mut leaf, mut below, mut changes) = (Leaf::default(), None, &self.changes[..]);
+        let mut leaf = Leaf::default();
+        let mut below = None;
+        let mut changes = &self.changes[..];
         loop {
-            let (node, mut position): (&Node, usize) = (below.as_ref().unwrap_or(&self.root), 0);
+            let node: &Node = below.as_ref().unwrap_or(&self.root);
+            let mut position: usize = 0;
             while let [entry, next, ..] = &node.0[position..] {
                 let is_inside = match target {
                     Target::Element(element) => *element < next.start,
@@ -132,10 +135,13 @@ impl Index {
                     leaf.span.end = Some(next.start.clone());
                     break;
                 }
-                (leaf.before, position) = (leaf.before + entry.count, position + 1);
+                leaf.before += entry.count;
+                position += 1;
             }
             let entry = node.0[position].clone();
-            (leaf.span.start, leaf.count, changes) = (entry.start.clone(), entry.count, node.share(position, changes));
+            leaf.span.start = entry.start.clone();
+            leaf.count = entry.count;
+            changes = node.share(position, changes);
             let Some(id) = entry.child else { return Ok(leaf) };
             let Some(child) = self.load(txn, id, &entry, changes).await? else { return Ok(leaf) };
             below = Some(child);
@@ -168,7 +174,8 @@ impl Index {
             changed.dedup();
             // Prefetch the children together, so that the reads below hit the cache.
             self.read(txn, &changed).await?;
-            let (cut, mut new) = (pieces.first().map(|piece| node.position(&piece.start)), Node::default());
+            let cut = pieces.first().map(|piece| node.position(&piece.start));
+            let mut new = Node::default();
             for (position, entry) in node.0.iter().enumerate() {
                 let pieces = if cut == Some(position) { pieces } else { &[] };
                 match entry.child {

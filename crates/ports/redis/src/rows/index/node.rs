@@ -93,7 +93,9 @@ impl Node {
     /// dropped, and a neighbour takes over their range.
     pub(super) fn split(self) -> Vec<Self> {
         let part_bytes = if self.is_overfull() { NODE_BYTES / 2 } else { usize::MAX };
-        let (mut parts, mut part, mut bytes) = (Vec::new(), Self::default(), 0);
+        let mut parts = Vec::new();
+        let mut part = Self::default();
+        let mut bytes = 0;
         for entry in self.0 {
             bytes += ENTRY_BYTES + entry.start.len();
             part.0.push(entry);
@@ -118,7 +120,8 @@ impl Node {
     pub fn decode(mut input: Bytes) -> Option<Self> {
         let mut entries = Vec::new();
         while !input.is_empty() {
-            let (start, count) = (take_bytes(&mut input)?, take_integer(&mut input)?);
+            let start = take_bytes(&mut input)?;
+            let count = take_integer(&mut input)?;
             entries.push(Entry { start, count, child: Some(take_integer(&mut input)?).filter(|id| *id != 0) });
         }
         Some(Self(entries))
@@ -127,14 +130,16 @@ impl Node {
 
 /// Cuts a leaf, given the first [`START_BYTES`] of its first elements. The last piece has all the others.
 pub(super) fn cut(mut rest: Entry, elements: &[Bytes]) -> Vec<Entry> {
-    let (mut pieces, mut count) = (Vec::new(), 0);
+    let mut pieces = Vec::new();
+    let mut count = 0;
     for (index, pair) in elements.windows(2).enumerate() {
         count += 1;
         // Cut before the last element too, because a step may read fewer elements than a leaf has.
         if pair[0] != pair[1] && (count >= LEAF_ELEMENTS || index + 2 == elements.len()) {
             let start = std::mem::replace(&mut rest.start, separator(&pair[0], &pair[1]));
             pieces.push(Entry { start, count, child: None });
-            (rest.count, count) = (rest.count - count, 0);
+            rest.count -= count;
+            count = 0;
         }
     }
     pieces.push(rest);

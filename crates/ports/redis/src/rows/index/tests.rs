@@ -23,11 +23,13 @@ fn golden_bytes() {
 async fn ranks_equal_a_model_while_the_index_grows_shrinks_and_is_deleted() {
     // Long starts make the tree deep. Beyond `START_BYTES`, only the first byte separates elements.
     for (seed, padding) in [(1, 0), (2, 500), (3, 500), (4, 600)] {
-        let (db, mut model, mut random) = (&mut empty_db(), BTreeSet::<u16>::new(), SmallRng::seed_from_u64(seed));
+        let db = &mut empty_db();
+        let mut model = BTreeSet::<u16>::new();
+        let mut random = SmallRng::seed_from_u64(seed);
         let element = |it: u16| Bytes::from([&[(it >> 9) as u8][..], &vec![7; padding], &it.to_be_bytes()].concat());
         for turn in 0..240 {
-            let (savepoint, [first, low, high]) =
-                (db.txn.savepoint(), [(); 3].map(|()| random.random_range(0..4000u16)));
+            let savepoint = db.txn.savepoint();
+            let [first, low, high] = [(); 3].map(|()| random.random_range(0..4000u16));
             let mut map = Map::open(db, b"k", Kind::Set).await.unwrap();
             let adds = random.random_bool([0.9, 0.1][turn / 80 % 2]);
             for number in first..first + [1, 20, 700][turn % 3] {
@@ -58,7 +60,9 @@ async fn ranks_equal_a_model_while_the_index_grows_shrinks_and_is_deleted() {
 async fn a_damaged_index_fails_no_command_and_is_built_again() {
     // The log, the root, and all nodes below it. Long members make the tree deep.
     for (ids, removed) in [(LOG..=LOG, 0), (ROOT..=ROOT, 1), (ROOT + 1..=NodeId::MAX, 0), (ROOT + 1..=NodeId::MAX, 9)] {
-        let (db, meta, rank) = (&mut empty_db(), meta_key(b"z"), format!("ZRANK z {:0200}", 300));
+        let db = &mut empty_db();
+        let meta = meta_key(b"z");
+        let rank = format!("ZRANK z {:0200}", 300);
         run(db, &format!("ZADD z{}", String::from_iter((0..1_500).map(|it| format!(" 0 {it:0200}"))))).await;
         step(db.txn, meta.clone(), "t".into()).await.unwrap();
         let tree = db.meta(b"z").await.unwrap().unwrap().tree().unwrap().unwrap();
@@ -88,12 +92,14 @@ async fn a_damaged_index_fails_no_command_and_is_built_again() {
 #[tokio::test]
 async fn a_rank_in_the_middle_reads_one_leaf_at_any_size() {
     for size in [2_000, 12_000] {
-        let (db, half) = (&mut empty_db(), size / 2);
+        let db = &mut empty_db();
+        let half = size / 2;
         run(db, &format!("ZADD z{}", String::from_iter((0..size).map(|it| format!(" {it} {it}"))))).await;
         run(db, &format!("RPUSH l{}", String::from_iter((0..=size).map(|it| format!(" {it}"))))).await;
         run(db, &format!("LREM l 1 {}", size - 99)).await;
         for name in [b"z", b"l"] {
-            let (rows, mut next) = (db.txn.keys(with_prefix(name), usize::MAX).await.unwrap(), Some("s".into()));
+            let rows = db.txn.keys(with_prefix(name), usize::MAX).await.unwrap();
+            let mut next = Some("s".into());
             while let Some(element) = next {
                 next = step(db.txn, meta_key(name), element).await.unwrap();
             }

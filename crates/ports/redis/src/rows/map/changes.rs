@@ -67,7 +67,9 @@ impl Map {
     /// reappear.
     pub async fn narrow(&mut self, db: &mut Db<'_>, first: &[u8], last: &[u8], kept: u64) -> Result<()> {
         let Elements::Rows(tree) = &mut self.elements else { unreachable!("only a large map should be narrowed") };
-        (tree.extents, tree.is_trimmed, self.is_changed) = (Extents::between(first, last, kept), true, true);
+        tree.extents = Extents::between(first, last, kept);
+        tree.is_trimmed = true;
+        self.is_changed = true;
         db.txn.discard(tree::rows_of(&self.location.key, &tree.generation));
         if self.unindexed.take().is_some() { Index::delete(db.txn, tree, &self.location.key).await } else { Ok(()) }
     }
@@ -75,7 +77,8 @@ impl Map {
     /// The elements of the first `limit` rows in `span` that trims have left after the map, or before it if `reverse`.
     pub async fn trimmed(&self, db: &mut Db<'_>, span: &Span, reverse: bool, limit: usize) -> Result<Vec<Bytes>> {
         let Elements::Rows(tree) = &self.elements else { return Ok(Vec::new()) };
-        let (key, key_bytes) = (&self.location.key, db.txn.limits().key_bytes);
+        let key = &self.location.key;
+        let key_bytes = db.txn.limits().key_bytes;
         let [before, after] = &tree.trimmed(key, key_bytes)[..] else { return Ok(Vec::new()) };
         let rows = span.rows(&tree.top_row(key, &Bytes::new()), key_bytes);
         let mut rest = rows.and_then(|rows| rows.intersection(if reverse { before } else { after }));
@@ -94,7 +97,8 @@ impl Map {
             db.txn.discard(tree::rows_of(&self.location.key, &generation));
         }
         self.is_changed |= !self.is_empty();
-        (self.elements, self.unindexed) = (Elements::Inline(Vec::new()), None);
+        self.elements = Elements::Inline(Vec::new());
+        self.unindexed = None;
     }
 
     /// Deletes the map and those that are nested in it, in constant time.
@@ -142,7 +146,9 @@ impl Map {
 
     /// Copies the live elements to a new generation, which has no tombstones. Does nothing if they are too large.
     async fn compact(&mut self, db: &mut Db<'_>) -> Result<()> {
-        let (mut pairs, mut bytes, prefix_bytes) = (Vec::new(), 0, self.prefix_bytes());
+        let mut pairs = Vec::new();
+        let mut bytes = 0;
+        let prefix_bytes = self.prefix_bytes();
         let mut visit = |element: Bytes, value: &Bytes| {
             bytes += prefix_bytes + element.len() + value.len();
             pairs.push((element, value.clone()));
@@ -162,7 +168,8 @@ impl Map {
     pub async fn copy_to(&self, db: &mut Db<'_>, copy: &mut Self) -> Result<()> {
         db.txn.expect_writes(self.len() as usize)?;
         copy.type_state[..FAMILY].copy_from_slice(&self.type_state[..FAMILY]);
-        (copy.expire_at, copy.is_changed) = (self.expire_at, true);
+        copy.expire_at = self.expire_at;
+        copy.is_changed = true;
         for (element, value) in self.range(db, &Span::all(), false, usize::MAX).await? {
             copy.insert(db, element, value).await?;
         }
@@ -200,7 +207,8 @@ impl Map {
     }
 
     fn check_length(&self, db: &Db<'_>, element_bytes: usize) -> Result<()> {
-        let (bytes, limit) = (self.prefix_bytes() + element_bytes, db.txn.limits().key_bytes);
+        let bytes = self.prefix_bytes() + element_bytes;
+        let limit = db.txn.limits().key_bytes;
         if bytes <= limit || self.prefix_bytes() + MIN_WIDTH <= limit {
             return Ok(());
         }

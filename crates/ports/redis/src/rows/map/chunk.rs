@@ -57,13 +57,15 @@ impl Db<'_> {
         if meta.kind() == Kind::String && !meta.is_large() {
             return Ok(Some(Chunk { start, next: None, expire_at, content: Content::String(meta) }));
         }
-        let (mut map, mut parents) = (Map::peek(self, name, meta.kind()).await?, Vec::new());
+        let mut map = Map::peek(self, name, meta.kind()).await?;
+        let mut parents = Vec::new();
         for number in &start.path {
             let Some(nested) = Map::at(self, map.child(*number)).await? else { return Ok(None) };
             parents.push(std::mem::replace(&mut map, nested));
         }
         let (pairs, rest) = map.first_chunk(self, start.element.clone(), CHUNK_ELEMENTS).await?;
-        let (mut type_state, len) = (map.type_state, map.len());
+        let mut type_state = map.type_state;
+        let len = map.len();
         type_state[FAMILY] = 0;
         parents.push(map);
         let next = match rest {
@@ -103,7 +105,9 @@ impl Db<'_> {
 impl Map {
     /// Up to `limit` elements from `start` on, and where the others start if there may be any.
     pub async fn first_chunk(&self, db: &mut Db<'_>, start: Bytes, limit: usize) -> Result<(Pairs, Option<Bytes>)> {
-        let (mut pairs, mut bytes, mut rest) = (Vec::new(), 0, None);
+        let mut pairs = Vec::new();
+        let mut bytes = 0;
+        let mut rest = None;
         let mut visit = |element: Bytes, value: &Bytes| {
             bytes += ELEMENT_BYTES + element.len() + value.len();
             rest = (bytes >= CHUNK_BYTES || pairs.len() + 1 == limit).then(|| successor(&element));

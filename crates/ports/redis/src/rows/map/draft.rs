@@ -58,14 +58,16 @@ impl Db<'_> {
             Content::Elements { kinds, type_state, pairs, .. } => (kinds, type_state, pairs),
         };
         let location = self.locate(name).await?;
-        let (key, is_whole) = (draft_key(&location.key), chunk.next.is_none() && chunk.start == Position::default());
+        let key = draft_key(&location.key);
+        let is_whole = chunk.next.is_none() && chunk.start == Position::default();
         let (position, row) = if is_whole { None } else { self.draft(&key, source).await? }.unzip();
         let position = position.unwrap_or_default();
         if position != chunk.start {
             return Ok(Some(position));
         }
 
-        let (mut map, mut parents) = (Map::new(location, kinds[0], row)?, Vec::new());
+        let mut map = Map::new(location, kinds[0], row)?;
+        let mut parents = Vec::new();
         for (number, kind) in chunk.start.path.iter().zip(&kinds[1..]) {
             let nested = map.nested(self, *number, *kind).await?;
             parents.push(std::mem::replace(&mut map, nested));
@@ -116,7 +118,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_draft_is_hidden_and_spared_until_its_last_chunk_even_if_chunks_repeat() {
-        let (db, name, key) = (&mut empty_db(), &Bytes::from("to"), &draft_key(&plain_key(b"to")));
+        let db = &mut empty_db();
+        let name = &Bytes::from("to");
+        let key = &draft_key(&plain_key(b"to"));
         for id in 1..=6 {
             run(db, &format!("XADD from {id} field {}", "v".repeat(200_000))).await;
         }

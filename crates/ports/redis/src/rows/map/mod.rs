@@ -88,8 +88,8 @@ impl Map {
             Some(_) => return Err(Error::WRONG_TYPE),
             None => (TypeState::default(), Elements::Inline(Vec::new())),
         };
-        let (stored_type_state, expire_at) =
-            (meta.is_some().then_some(type_state), meta.and_then(|meta| meta.expire_at));
+        let stored_type_state = meta.is_some().then_some(type_state);
+        let expire_at = meta.and_then(|meta| meta.expire_at);
         let unindexed = ranks::is_indexable(&location.key, kind, &type_state, &elements).then(Vec::new);
         Ok(Self { type_state, location, kind, expire_at, elements, stored_type_state, is_changed: false, unindexed })
     }
@@ -144,7 +144,8 @@ impl Map {
         kind: Kind,
         element: &Bytes,
     ) -> Result<Vec<Option<Bytes>>> {
-        let (metas, mut rows) = (db.metas(names).await?, Vec::new());
+        let metas = db.metas(names).await?;
+        let mut rows = Vec::new();
         let metas: Vec<_> = metas.into_iter().map(|meta| meta.filter(|meta| meta.kind() == kind)).collect();
         for (name, meta) in names.iter().zip(&metas) {
             if let Some(meta) = meta
@@ -180,9 +181,12 @@ impl Map {
         {
             let last = Box::pin(tree.nth_in(db.txn, &self.location.key, (&span, reverse), skip - 1)).await?;
             let Some(last) = last else { return Ok(Vec::new()) };
-            (span, skip) = (span.beyond(&last, reverse), 0);
+            span = span.beyond(&last, reverse);
+            skip = 0;
         }
-        let (mut pairs, prefix_bytes, total) = (Vec::new(), self.prefix_bytes(), limit.saturating_add(skip as usize));
+        let mut pairs = Vec::new();
+        let prefix_bytes = self.prefix_bytes();
+        let total = limit.saturating_add(skip as usize);
         let mut visit = |element: Bytes, value: &Bytes| {
             if skip > 0 {
                 skip -= 1;

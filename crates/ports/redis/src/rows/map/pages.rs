@@ -112,7 +112,8 @@ impl<'a> StoredString<'a> {
     /// Copies a range, which is empty or within the string.
     pub async fn read(&self, db: &mut Db<'_>, range: Range<usize>) -> Result<Bytes> {
         db.txn.hold(range.len())?;
-        let (mut bytes, start) = (vec![0; range.len()], range.start);
+        let mut bytes = vec![0; range.len()];
+        let start = range.start;
         let mut copy = |offset: usize, part: &[u8]| {
             bytes[offset - start..][..part.len()].copy_from_slice(part);
             ControlFlow::Continue(0)
@@ -136,7 +137,8 @@ impl<'a> StoredString<'a> {
             let pages = self.inline().chunks(PAGE_BYTES).enumerate().take(indexes.end).skip(indexes.start);
             return Ok(db.txn.hold(pages.map_while(|(index, page)| clipped(index, page).continue_value()).sum())?);
         };
-        let (span, mut result) = (Span { start: element(indexes.start), end: Some(element(indexes.end)) }, Ok(()));
+        let span = Span { start: element(indexes.start), end: Some(element(indexes.end)) };
+        let mut result = Ok(());
         let mut checked = |element: Bytes, page: &Bytes| match element[..].try_into() {
             Ok(index) if page.len() == PAGE_BYTES => clipped(u32::from_be_bytes(index) as usize, page),
             _ => {
@@ -199,7 +201,8 @@ impl<'a> StoredString<'a> {
         for (old, (index, page)) in map.get_many(db, &elements).await?.into_iter().zip(pages) {
             map.write(db, element(index), page.into(), old.is_none()).await?;
         }
-        (map.type_state[LENGTH], map.is_changed) = (len as u64, true);
+        map.type_state[LENGTH] = len as u64;
+        map.is_changed = true;
         map.save(db).await
     }
 

@@ -49,7 +49,8 @@ impl Map {
     pub(super) async fn count_rows(&self, db: &mut Db<'_>, tree: &Tree, span: &Span) -> Result<u64> {
         let index = if tree.cuts_extent(db.txn, &self.location.key, span) { self.index(db).await? } else { None };
         let Some((_, index)) = index else { return tree.count(db.txn, &self.location.key, span).await };
-        let (first, last) = (index.find(db.txn, edge(span, false)).await?, index.find(db.txn, edge(span, true)).await?);
+        let first = index.find(db.txn, edge(span, false)).await?;
+        let last = index.find(db.txn, edge(span, true)).await?;
         let mut count = self.count_in(db, tree, &first, span).await?;
         if first.span.start < last.span.start {
             count += last.before - (first.before + first.count) + self.count_in(db, tree, &last, span).await?;

@@ -96,7 +96,8 @@ impl Tree {
     /// The ranges in which trims may have left rows, ascending.
     pub fn trimmed(&self, meta_key: &[u8], key_bytes: usize) -> Vec<Interval> {
         let (true, [extent]) = (self.is_trimmed, &self.extents.all[..]) else { return Vec::new() };
-        let (Span { start, end }, prefix) = (extent.span(), self.top(meta_key).prefix);
+        let Span { start, end } = extent.span();
+        let prefix = self.top(meta_key).prefix;
         let sides = [Some(Span { end: Some(start), ..Span::all() }), end.map(|start| Span { start, end: None })];
         sides.into_iter().filter_map(|side| side?.rows(&prefix, key_bytes)).collect()
     }

@@ -21,7 +21,8 @@ impl Tree {
         elements: &[Bytes],
         mut prefetch: Option<Bytes>,
     ) -> Result<Vec<Option<Bytes>>> {
-        let (top, mut values) = (self.top(meta_key), vec![None; elements.len()]);
+        let top = self.top(meta_key);
+        let mut values = vec![None; elements.len()];
         txn.hold(elements.len() * top.prefix.len())?;
         let possible = elements.iter().enumerate().filter(|(_, element)| self.extents.may_contain(element));
         let mut places: Vec<_> = possible.map(|(index, element)| (index, top.place(element))).collect();
@@ -75,10 +76,13 @@ impl Tree {
         mut limit: usize,
         visit: &mut Visitor<'_>,
     ) -> Result<usize> {
-        let (mut stack, mut path) = (vec![(rows, self.top(meta_key), 0)], Vec::new());
+        let mut stack = vec![(rows, self.top(meta_key), 0)];
+        let mut path = Vec::new();
         while let Some((rows, level, depth)) = stack.pop().filter(|_| limit > 0) {
             path.truncate(depth);
-            let (wanted, mut last_bytes, mut stopped_at) = (limit, 0, None);
+            let wanted = limit;
+            let mut last_bytes = 0;
+            let mut stopped_at = None;
             let step = |key: &Bytes, row: &Row| {
                 let chunk = key.slice(level.prefix.len()..);
                 // A row is longer than the width only if `limits.key_bytes` was lowered. Report an error, because a pop
@@ -149,15 +153,18 @@ impl Tree {
         (span, reverse): (&Span, bool),
         index: u64,
     ) -> Result<Option<Bytes>> {
-        let (top, mut skip) = (self.top(meta_key), index as usize);
+        let top = self.top(meta_key);
+        let mut skip = index as usize;
         for part in directed(top.parts(txn, &self.extents, span).into_iter(), reverse) {
-            let (mut rest, before) = (Some(part.rows), skip);
+            let mut rest = Some(part.rows);
+            let before = skip;
             while let Some(rows) = rest {
                 let (keys, next) = txn.key_page(rows, reverse, PAGE_KEYS.min(skip + 1)).await?;
                 if let Some(key) = keys.get(skip) {
                     return Ok(Some(key.slice(top.prefix.len()..)));
                 }
-                (rest, skip) = (next, skip - keys.len());
+                rest = next;
+                skip = skip - keys.len();
             }
             if part.live.is_some_and(|live| live != (before - skip) as u64) {
                 return Err(damaged());

@@ -82,8 +82,10 @@ impl Tree {
     /// Moves a node down to a new level, and returns the branch that takes its place and can also hold `other`.
     fn split(&self, txn: &mut Txn, meta_key: &[u8], node: Node, other: &[u8]) -> Result<Node> {
         let shared = common_bytes(&node.label, other) / BRANCH_WIDTH * BRANCH_WIDTH;
-        let (id, rest) = (rand::random(), node.label.slice(shared..));
-        let (below, extents) = (self.below(meta_key, &id), Extents::between(&rest, &rest, node.elements()));
+        let id = rand::random();
+        let rest = node.label.slice(shared..);
+        let below = self.below(meta_key, &id);
+        let extents = Extents::between(&rest, &rest, node.elements());
         self.store(txn, below.place(&rest), node.content)?;
         txn.assume_empty(Interval::prefix(below.prefix));
         Ok(Node { label: node.label.slice(..shared), content: Content::Branch(id, extents) })

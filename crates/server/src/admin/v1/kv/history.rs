@@ -38,7 +38,8 @@ struct KeyHistory {
 #[utoipa::path(get, path = "/v1/kv/history", params(HistoryQuery), responses((status = OK, body = KeyHistory)))]
 pub async fn get_history(call: Call, query: InQuery<HistoryQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
-    let (key, rows) = (query.key.0, limit(query.limit.unwrap_or(20), 100)?);
+    let key = query.key.0;
+    let rows = limit(query.limit.unwrap_or(20), 100)?;
     call.coordinator().limits().check_key(&key)?;
     let store = Store::open(call, query.keyspace.as_deref()).await?;
     // The history of a forwarded key is kept by the holds of the keyspace that has it.

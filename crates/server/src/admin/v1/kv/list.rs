@@ -68,7 +68,8 @@ pub async fn list_keys(call: Call, query: InQuery<ListQuery>) -> Result<Response
     let store = Store::open(call, query.keyspace.as_deref()).await?;
     let readable = readable_parts(&store, &walk.whole).await?;
     let _names = store.call.session.memory().receive(NAME_BYTES)?;
-    let (began, mut snapshot) = (Instant::now(), None);
+    let began = Instant::now();
+    let mut snapshot = None;
     while let Some(part) = walk.next_part(&readable) {
         if walk.is_full() || (snapshot.is_some() && began.elapsed() > PAGE_TIME) {
             walk.listing.next = Some(Key(part.start().clone()));
@@ -129,7 +130,8 @@ impl Walk {
             let folder = self.folder_bytes(&key);
             // A copy, because the key may keep its whole page in memory.
             let name = Bytes::copy_from_slice(&key[..folder.unwrap_or(key.len())]);
-            (self.rows_left, self.bytes) = (self.rows_left - 1, self.bytes + name.len());
+            self.rows_left -= 1;
+            self.bytes += name.len();
             if folder.is_some() {
                 self.position = Interval::prefix(name.clone()).end().clone();
                 self.listing.folders.push(Key(name));

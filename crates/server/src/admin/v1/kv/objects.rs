@@ -62,9 +62,10 @@ struct ObjectList {
 #[utoipa::path(get, path = "/v1/objects", params(ListQuery), responses((status = OK, body = ObjectList)))]
 pub async fn list_objects(call: Call, query: InQuery<ListQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
-    let (names, (at, cursor)) =
-        (Interval::prefix(query.prefix.unwrap_or_default().0), position(query.at, query.cursor)?);
-    let (start, end) = (names.start().clone(), names.end().as_key().cloned().unwrap_or_default());
+    let names = Interval::prefix(query.prefix.unwrap_or_default().0);
+    let (at, cursor) = position(query.at, query.cursor)?;
+    let start = names.start().clone();
+    let end = names.end().as_key().cloned().unwrap_or_default();
     let limit = limit(query.limit.unwrap_or(100), 1_000)?;
     let request = v1::ListObjectsRequest { keyspace: query.keyspace, start, end, at, limit, cursor };
     let page = Box::pin(call.services.objects.list(&call.session, request)).await?;
@@ -114,7 +115,8 @@ struct ObjectEntry {
 #[utoipa::path(get, path = "/v1/objects/read", params(ReadQuery), responses((status = OK, body = ObjectContent)))]
 pub async fn read_object(call: Call, query: InQuery<ReadQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
-    let (item, (at, cursor)) = (query.item.unwrap_or_default().0, position(query.at, query.cursor)?);
+    let item = query.item.unwrap_or_default().0;
+    let (at, cursor) = position(query.at, query.cursor)?;
     let limit = limit(query.limit.unwrap_or(100), 1_000)?;
     let request = v1::ReadObjectRequest { keyspace: query.keyspace, name: query.name.0, item, at, limit, cursor };
     let page = Box::pin(call.services.objects.read(&call.session, request)).await?;
@@ -123,7 +125,8 @@ pub async fn read_object(call: Call, query: InQuery<ReadQuery>) -> Result<Respon
         value: value(entry.value),
         attributes: entry.attributes,
     });
-    let (object, cursor) = (page.object.map(object), present(page.cursor).map(Hex));
+    let object = page.object.map(object);
+    let cursor = present(page.cursor).map(Hex);
     Ok(call.json(&ObjectContent { object, entries: entries.collect(), at: ts(page.at), cursor }))
 }
 
@@ -167,7 +170,8 @@ struct ObjectVersion {
 #[utoipa::path(get, path = "/v1/objects/history", params(HistoryQuery), responses((status = OK, body = ObjectHistory)))]
 pub async fn get_object_history(call: Call, query: InQuery<HistoryQuery>) -> Result<Response, ApiError> {
     let query = query?.0;
-    let (item, limit) = (query.item.unwrap_or_default().0, limit(query.limit.unwrap_or(20), 100)?);
+    let item = query.item.unwrap_or_default().0;
+    let limit = limit(query.limit.unwrap_or(20), 100)?;
     let at = match query.at {
         Some(at) => at.0.raw(),
         None => Box::pin(call.session.next_timestamp(None)).await?.raw(),
@@ -201,7 +205,8 @@ fn ts(raw: u64) -> Ts {
 }
 
 fn object(object: v1::Object) -> StoredObject {
-    let (expire_at, attributes) = (present(object.expire_at).map(ts), object.attributes);
+    let expire_at = present(object.expire_at).map(ts);
+    let attributes = object.attributes;
     StoredObject { name: Key(object.name), kind: object.kind, length: object.length, expire_at, attributes }
 }
 

@@ -90,7 +90,8 @@ pub async fn scan_keys(call: Call, query: InQuery<ScanQuery>) -> Result<Response
                 .map_err(|_| ApiError::invalid("end must be above start"))?
         }
     };
-    let (reverse, keys_only) = (query.reverse == Some(true), query.keys_only == Some(true));
+    let reverse = query.reverse == Some(true);
+    let keys_only = query.keys_only == Some(true);
     let rows = limit(query.limit.unwrap_or(100), 1_000)?;
     let store = Store::open(call, query.keyspace.as_deref()).await?;
     let first = store.first_keys(interval, rows, query.at.map(|at| at.0));

@@ -146,7 +146,8 @@ fn encode_token(token: &Token) -> pb::AccessToken {
 
 fn decode_token(token: pb::AccessToken) -> Result<Token, String> {
     let hash = TokenHash(token.hash.as_ref().try_into().map_err(|_| "a token's hash does not have 32 bytes")?);
-    let (created, expires) = (time(token.created_ms)?, time(token.expires_ms)?);
+    let created = time(token.created_ms)?;
+    let expires = time(token.expires_ms)?;
     Ok(Token { id: TokenId(token.id), user: token.user, hash, created, expires })
 }
 
@@ -166,7 +167,8 @@ mod tests {
     }
 
     fn token() -> (Token, Vec<u8>) {
-        let (created, expires) = (time(2).unwrap(), time(3).unwrap());
+        let created = time(2).unwrap();
+        let expires = time(3).unwrap();
         let token = Token { id: TokenId(9), user: "u".into(), hash: TokenHash([7; 32]), created, expires };
         (token, [&[8, 9, 18, 1, b'u'][..], &field(3, &[7; 32]), &[32, 2, 40, 3]].concat())
     }

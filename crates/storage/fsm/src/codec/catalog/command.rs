@@ -272,7 +272,9 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_merges() {
-        let (expected_version, left, right) = (CatalogVersion(1), RouteId(2), RouteId(3));
+        let expected_version = CatalogVersion(1);
+        let left = RouteId(2);
+        let right = RouteId(3);
         let options = drover_catalog::job::JobOptions { max_pause_ms: 4, max_bytes_per_second: 5 };
         let start = CatalogCommandKind::StartMerge { expected_version, route: left, neighbour: right, options };
         let merge = CatalogCommandKind::MergeRoutes { expected_version, left, right };
@@ -283,10 +285,15 @@ mod tests {
     #[test]
     fn golden_bytes_of_every_kind() {
         use CatalogCommandKind as Kind;
-        let (group, node, replica, store) = (GroupId(1), NodeId(2), ReplicaId(3), StoreId([5; 16]));
+        let group = GroupId(1);
+        let node = NodeId(2);
+        let replica = ReplicaId(3);
+        let store = StoreId([5; 16]);
         let nodes = BTreeSet::from([NodeId(2), NodeId(3)]);
-        let (version, capabilities) = (Version::new(1, 2), BTreeSet::from(["x".to_owned()]));
-        let (address, admin_address) = ("a".to_owned(), "b".to_owned());
+        let version = Version::new(1, 2);
+        let capabilities = BTreeSet::from(["x".to_owned()]);
+        let address = "a".to_owned();
+        let admin_address = "b".to_owned();
         let bootstrap_node = BootstrapNode { address: address.clone(), admin_address: admin_address.clone() };
         let bootstrap = Bootstrap {
             settings: SETTINGS,
@@ -342,7 +349,9 @@ mod tests {
         use drover_catalog::keyspace::Keyspaces;
         use drover_types::{ClusterId, Interval, KeyspaceId};
 
-        let (ts, id, version) = (crate::state::tests::ts, HistoryId([0; 16]), CatalogVersion(3));
+        let ts = crate::state::tests::ts;
+        let id = HistoryId([0; 16]);
+        let version = CatalogVersion(3);
         let ancestors =
             vec![Ancestor { cluster: ClusterId([0; 16]), id: None, descent: Descent::Restore, until: ts(5) }];
         let breaks = vec![Break {
@@ -354,8 +363,8 @@ mod tests {
         }];
         // `#` stands for an id.
         let bytes = |golden: &str| golden.replace('#', &"0".repeat(32)).into_bytes();
-        let (ancestor, one_break) =
-            ("\x26\x0a\x20#\x18\x01\x20\x05", "\x0d\x08\x03\x10\x06\x1a\x04\x08\x01\x12\x00\x22\x01\x04");
+        let ancestor = "\x26\x0a\x20#\x18\x01\x20\x05";
+        let one_break = "\x0d\x08\x03\x10\x06\x1a\x04\x08\x01\x12\x00\x22\x01\x04";
 
         let map = Keyspaces::default().with_breaks(breaks.clone());
         assert_eq!(drover_wire::encode_keyspaces(&map), bytes(&format!("\x7a{one_break}")));

@@ -40,7 +40,9 @@ pub(super) fn decode(feed: pb::CatalogFeed) -> Result<Feed, String> {
     let pb::CatalogFeed { owner, name, id, keyspace_id, start, end, at, initial, broken } = feed;
     // Copy the bounds. A slice of the log entry would keep the whole entry in memory.
     let keys = decode_range(Some(pb::Range { start, end })).map_err(|error| error.to_string())?.detached();
-    let (name, keyspace, at) = (FeedName { owner, name }, KeyspaceId(keyspace_id), Timestamp::from_raw(at));
+    let name = FeedName { owner, name };
+    let keyspace = KeyspaceId(keyspace_id);
+    let at = Timestamp::from_raw(at);
     Ok(Feed { name, id, keyspace, keys, at, initial, broken })
 }
 
@@ -56,8 +58,11 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_feed_and_its_commands() {
-        let (name, at) = (FeedName { owner: "o".into(), name: "n".into() }, Timestamp::from_raw(5));
-        let (keyspace, keys, broken) = (KeyspaceId(2), Interval::prefix("a"), Some("x".to_owned()));
+        let name = FeedName { owner: "o".into(), name: "n".into() };
+        let at = Timestamp::from_raw(5);
+        let keyspace = KeyspaceId(2);
+        let keys = Interval::prefix("a");
+        let broken = Some("x".to_owned());
         let feed = Feed { name: name.clone(), id: 1, keyspace, keys, at, initial: true, broken: broken.clone() };
         let bytes = b"\n\x01o\x12\x01n\x19\x01\0\0\0\0\0\0\0 \x02*\x01a2\x01b8\x05@\x01J\x01x";
         assert_row(CatalogRow::Feed(feed.clone().into()), b"\x35o\0n", &[b"\xaa\x03\x1e", &bytes[..]].concat());

@@ -11,7 +11,9 @@ pub(super) const SETTINGS: CatalogSettings =
     CatalogSettings { node_ttl_ms: 1, settle_ms: 2, max_key_bytes: 3, delta_log: 4, audit_log: 5, request_log: 6 };
 
 pub(super) fn route() -> Route {
-    let (id, group, shard) = (RouteId(1), GroupId(2), ShardId(3));
+    let id = RouteId(1);
+    let group = GroupId(2);
+    let shard = ShardId(3);
     Route { id, interval: interval("a", "b"), group, shard, state: RouteState::Active }
 }
 

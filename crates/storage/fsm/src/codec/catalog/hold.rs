@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_last_backup() {
-        let (key, content) = ([52, b'r'], [10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7]);
+        let key = [52, b'r'];
+        let content = [10, 1, b'r', 18, 1, b'i', 24, 5, 32, 7];
         assert_row(CatalogRow::LastBackup(last_backup()), &key, &[&[162, 3, 10][..], &content].concat());
         let whole = LastBackup { scope: Some(0), ..last_backup() };
         assert_row(CatalogRow::LastBackup(whole), &key, &[&[162, 3, 12][..], &content, &[40, 0]].concat());

@@ -154,7 +154,8 @@ pub(super) fn decode(job: pb::SplitJob) -> Result<SplitJob, String> {
         })
     };
     let closed = |closed: pb::JobClosed| {
-        let (writes, reads) = (time(closed.writes_since_ms)?, closed.reads_since_ms.map(time).transpose()?);
+        let writes = time(closed.writes_since_ms)?;
+        let reads = closed.reads_since_ms.map(time).transpose()?;
         Ok::<_, String>(ClosedSince { writes, reads })
     };
     Ok(SplitJob {

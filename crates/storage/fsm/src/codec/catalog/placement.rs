@@ -115,7 +115,8 @@ mod tests {
     fn commands_have_golden_bytes() {
         use PlacementCommand::*;
         let mut planned = Planned::new(5, 6, "r".to_owned(), Kind::Freeze);
-        (planned.groups, planned.replaces) = (vec![GroupDescriptor::founding(GROUP, NODE)], Some(NODE));
+        planned.groups = vec![GroupDescriptor::founding(GROUP, NODE)];
+        planned.replaces = Some(NODE);
         let settings = [8, 176, 234, 1, 16, 144, 78, 24, 128, 32, 32, 128, 32, 40, 144, 78, 48, 128, 8];
         let group = [8, 3, 18, 8, 8, 4, 16, 1, 24, 2, 32, 1, 24, 2];
         let found = Kind::Found { bootstrap: Box::default(), version: Version::new(0, 3) };

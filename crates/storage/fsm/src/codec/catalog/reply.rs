@@ -144,7 +144,9 @@ mod tests {
     /// The golden test for rows covers the group reply.
     #[test]
     fn golden_bytes_of_every_reply() {
-        let (node, high_water, cluster_version) = (NodeId(1), Version::new(1, 2), Some(Version::new(1, 2)));
+        let node = NodeId(1);
+        let high_water = Version::new(1, 2);
+        let cluster_version = Some(Version::new(1, 2));
         let version = CatalogVersion(1);
         let left = golden::route();
         let route = [16, 8, 1, 18, 6, 10, 1, b'a', 18, 1, b'b', 24, 2, 32, 3, 42, 0];

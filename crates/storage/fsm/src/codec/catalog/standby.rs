@@ -16,8 +16,10 @@ pub(super) fn encode(standby: &Standby) -> pb::CatalogStandby {
         Phase::Promoting => StoredPhase::Promoting,
         Phase::Promoted => StoredPhase::Promoted,
     };
-    let (fence, progress) = (Some(encode_fence(fence)), Some(encode_progress(&standby.progress)));
-    let (since_ms, failure) = (since.unix_ms(), standby.failure.clone());
+    let fence = Some(encode_fence(fence));
+    let progress = Some(encode_progress(&standby.progress));
+    let since_ms = since.unix_ms();
+    let failure = standby.failure.clone();
     pb::CatalogStandby { phase: phase.into(), version, fence, is_untouched, progress, since_ms, period_ms, failure }
 }
 
@@ -28,7 +30,8 @@ pub(super) fn decode(message: pb::CatalogStandby) -> Result<Standby, String> {
         StoredPhase::Promoting => Phase::Promoting,
         StoredPhase::Promoted => Phase::Promoted,
     };
-    let (fence, progress) = (decode_fence(fence.ok_or_else(missing("the fence"))?), decode_progress(progress)?);
+    let fence = decode_fence(fence.ok_or_else(missing("the fence"))?);
+    let progress = decode_progress(progress)?;
     Ok(Standby { phase, version, fence, is_untouched, progress, since: time(since_ms)?, period_ms, failure })
 }
 
@@ -100,14 +103,17 @@ mod tests {
     use super::*;
 
     fn progress() -> Progress {
-        let (backup, consistent_at) = (Some(("b".into(), Timestamp::from_raw(5))), Some(Timestamp::from_raw(6)));
+        let backup = Some(("b".into(), Timestamp::from_raw(5)));
+        let consistent_at = Some(Timestamp::from_raw(6));
         Progress { source: "s".into(), backup, consistent_at, position: "p".into(), period_ms: 0 }
     }
 
     #[test]
     fn a_standby_keeps_its_bytes() {
-        let (fence, since) = (Fence { epoch: 3, is_pending: true, ..Fence::default() }, time(7).unwrap());
-        let (phase, progress) = (Phase::Promoting, progress());
+        let fence = Fence { epoch: 3, is_pending: true, ..Fence::default() };
+        let since = time(7).unwrap();
+        let phase = Phase::Promoting;
+        let progress = progress();
         let mut standby = Standby {
             phase,
             version: 2,
@@ -122,7 +128,8 @@ mod tests {
                        \x2a\x0d\x0a\x01s\x12\x01b\x18\x05\x20\x06\x2a\x01p\x30\x07\x38\x08";
         assert_eq!(encode(&standby).encode_to_vec(), golden);
         assert_eq!(decode(Message::decode(&golden[..]).unwrap()), Ok(standby.clone()));
-        (standby.failure, standby.progress.period_ms) = ("f".into(), 9);
+        standby.failure = "f".into();
+        standby.progress.period_ms = 9;
         assert!(encode(&standby).encode_to_vec().ends_with(b"p\x30\x09\x30\x07\x38\x08\x42\x01f"));
         assert_eq!(decode(encode(&standby)), Ok(standby));
     }
@@ -134,7 +141,8 @@ mod tests {
         let stored = super::super::keyspace::encode_registry(&registry);
         assert!(stored.encode_to_vec().windows(7).any(|field| field == b"\x9a\x01\x04\x08\x03\x48\x01"));
         assert_eq!(super::super::keyspace::decode_registry(stored), Ok(registry.into()));
-        let (request_id, kind) = (RequestId::default(), CatalogCommandKind::StopWrites(true));
+        let request_id = RequestId::default();
+        let kind = CatalogCommandKind::StopWrites(true);
         let command = command::encode(&CatalogCommand::new(request_id, "a".into(), kind));
         assert!(command.encode_to_vec().windows(3).any(|field| field == b"\x98\x06\x01"));
     }

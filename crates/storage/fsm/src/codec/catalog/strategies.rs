@@ -146,7 +146,8 @@ fn any_keyspace_command() -> impl Strategy<Value = KeyspaceCommand> {
     use KeyspaceCommand as Command;
     use KeyspaceEvent as Event;
     ("[a-z]{0,4}", any::<(u32, [u64; 2], bool)>()).prop_flat_map(|(name, (id, [m, n], on))| {
-        let (key, at) = (Bytes::from(name.repeat(2)), Timestamp::from_raw(m));
+        let key = Bytes::from(name.repeat(2));
+        let at = Timestamp::from_raw(m);
         let events = [
             Event::Pause,
             Event::Resume,
@@ -198,18 +199,24 @@ fn any_keyspace_rows() -> impl Strategy<Value = Vec<CatalogRow>> {
         let mut record = KeyspaceRecord::new(Keyspace::new(id, "a".to_owned(), None, KeyspaceState::Copying));
         [record.holds_gc, record.scans_records, record.is_copied] = flags;
         [record.progressed_at, record.tries.last_attempt_at] = at;
-        (record.options, record.tries.last_error) = (options, "down".to_owned());
+        record.options = options;
+        record.tries.last_error = "down".to_owned();
         record.cursor = Some(("k".into(), Timestamp::from_raw(n[3])));
         let mut registry = Registry::default();
         [record.rows, record.tries.attempts, registry.version.0, registry.legacy_changes] = n;
         [registry.is_reserved, registry.adopt, registry.bootstrap_pending] = flags;
-        (registry.marker, registry.last_id, registry.bootstrap_tries) = (Some("m".into()), id, record.tries.clone());
+        registry.marker = Some("m".into());
+        registry.last_id = id;
+        registry.bootstrap_tries = record.tries.clone();
         registry.timestamp_step = drover_types::Step::new(1 << (id % 16));
         let [oldest, until, ..] = n.map(Timestamp::from_raw);
         let mut served = Served::new("p".to_owned(), flags[0], Some(Revisions::new(2, oldest, n[2], 3)));
-        (served.importing, served.epoch, served.history_ms) = (flags[1], n[1], n[3]);
+        served.importing = flags[1];
+        served.epoch = n[1];
+        served.history_ms = n[3];
         served.has_own_history = n[3] % 2 == 1;
-        (record.keyspace.served, record.compacted_before) = (flags[2].then_some(served), until);
+        record.keyspace.served = flags[2].then_some(served);
+        record.compacted_before = until;
         record.keyspace.quota = flags[0].then(|| Quota::new(n[0]).after(n[1]).after(n[2]));
         registry.last_revision = n[2].cast_signed();
         registry.freed.push(FreedPrefix::new(oldest, "p".into(), flags[0].then_some(KeyspaceId(id)), until));
@@ -435,7 +442,10 @@ pub(super) fn any_row() -> impl Strategy<Value = CatalogRow> {
         any_job().prop_map(|job| CatalogRow::Job(Arc::new(job))),
         (any::<u64>(), any_time(), vec("[a-z]{0,4}", 4)).prop_map(|(seq, at, mut text)| {
             let mut next = || text.pop().unwrap();
-            let (actor, action, subject, details) = (next(), next(), next(), next());
+            let actor = next();
+            let action = next();
+            let subject = next();
+            let details = next();
             CatalogRow::Audit(Arc::new(AuditEvent { seq, at, actor, action, subject, details }))
         }),
         (any::<u64>(), any::<[u8; 16]>(), any::<u128>(), any_reply()).prop_map(|(seq, id, fingerprint, reply)| {

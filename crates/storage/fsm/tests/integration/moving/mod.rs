@@ -75,7 +75,8 @@ fn each_ownership_change_is_reported_once_and_checksums_agree() {
     ];
     assert_eq!(steps(&this.source), expect);
     assert_eq!(steps(&this.target), [("activate-range", "")]);
-    let (closed, active) = (&this.source.changes[4], &this.target.changes[0]);
+    let closed = &this.source.changes[4];
+    let active = &this.target.changes[0];
     assert_eq!((&closed.interval, &active.interval), (&moving(), &moving()));
     assert_eq!(
         (closed.version, active.version, closed.armed_at),
@@ -186,8 +187,10 @@ fn cutover_work_is_independent_of_the_row_count() {
         this.begin();
         while this.copy_chunk() {}
         this.scan();
-        let (mut source, mut target) = (this.source.state.as_ref().clone(), this.target.state.as_ref().clone());
-        let (mut log, mut touched) = (Vec::new(), Touched::default());
+        let mut source = this.source.state.as_ref().clone();
+        let mut target = this.target.state.as_ref().clone();
+        let mut log = Vec::new();
+        let mut touched = Touched::default();
         let mut take = |state: &mut GroupState, step: MoveStep| {
             let index = 10_000 + log.len() as u64;
             log.push(format!("{step:?}").split([' ', '(']).next().unwrap().to_owned());
@@ -501,7 +504,8 @@ fn late_steps_have_no_effect_after_a_range_moves_back() {
     // Move the range back with a new job and a new shard.
     let Move { source: target, target: source, _dirs, .. } = there;
     let back = |step| Command::Move(Box::new(MoveCommand { job: JobId(6), epoch: JobEpoch(1), step }));
-    let (mut source, mut target) = (source, target);
+    let mut source = source;
+    let mut target = target;
     let prepare = |shard| MoveStep::PrepareImport { interval: moving(), shard: ShardId(shard), source: GroupId(4) };
     std::assert_matches!(target.control(back(prepare(1))), ControlReply::Refused(why) if why.contains("in use"));
     assert_eq!(target.control(back(prepare(91))), ControlReply::Done);

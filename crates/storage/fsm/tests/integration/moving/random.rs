@@ -48,7 +48,8 @@ struct Writers {
 impl Writers {
     fn run(&mut self, replica: &mut Replica, op: &ClientOp) {
         self.now += 10;
-        let (now, id) = (self.now, (self.now / 10) as u8);
+        let now = self.now;
+        let id = (self.now / 10) as u8;
         let name = |n: u8| NAMES[n as usize];
         let write = match op {
             ClientOp::Put(n) => at(now, put(name(*n), "v")),
@@ -180,7 +181,8 @@ proptest! {
             rest = tail;
             if restarts {
                 two.store.flush().unwrap();
-                let (env, path) = (two.env.clone(), two.store.dir().to_owned());
+                let env = two.env.clone();
+                let path = two.store.dir().to_owned();
                 drop(two);
                 two = Replica::open(&env, &path);
             }

@@ -106,7 +106,8 @@ impl Move {
     pub fn copy_tracked(&mut self, close: Option<RowChecksum>) -> bool {
         let from = self.target.state.moves.import(self.job).unwrap().tracked;
         let source = self.source.state.moves.source(self.job).unwrap();
-        let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
+        let snapshot = self.source.store.snapshot();
+        let marks = CopyMarks::default();
         let exported = snapshot.export_tracked(source.shard, self.job, from, &marks, BUDGET).unwrap();
         let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         let close = close.filter(|_| exported.done);

@@ -68,7 +68,9 @@ fn digest(target: &Machine) -> Digest {
 /// A range deletion precedes the second table, and tracked writes that replace its rows follow it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_has_the_effect_of_the_same_rows_in_the_log() {
-    let ((_one, mut by_table), (_other, mut by_log), versions) = (target(), target(), versions());
+    let (_one, mut by_table) = target();
+    let (_other, mut by_log) = target();
+    let versions = versions();
     let rows = ChunkRows::Tracked { from: 0, to: 1, rows: versions[..1].to_vec() };
     let tracked = MoveStep::ImportChunk(Chunk { armed_at: 7, rows, close: None });
     let copy_twice = |step: MoveStep| {
@@ -87,7 +89,9 @@ async fn a_table_has_the_effect_of_the_same_rows_in_the_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_table_adds_no_rows() {
-    let ((_one, mut refusing), (_other, mut expected), versions) = (target(), target(), versions());
+    let (_one, mut refusing) = target();
+    let (_other, mut expected) = target();
+    let versions = versions();
     let [other_shard, late] = [ShardId(91), COPY].map(|shard| staged(&refusing, shard, &versions).0);
     let empty = of_job(1, logged(RowKind::Version, Vec::new()));
     let commands = [of_job(1, other_shard), of_job(2, late.clone()), empty.clone(), of_job(1, late)];
@@ -99,11 +103,14 @@ async fn a_refused_table_adds_no_rows() {
 /// Hazard H75.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_entry_that_reads_the_rows_of_a_later_table_is_replayed() {
-    let (dir, env, versions) = (TempDir::new().unwrap(), env(), versions());
+    let dir = TempDir::new().unwrap();
+    let env = env();
+    let versions = versions();
     let mut target = Machine::open(&env, dir.path());
     let [mut first, mut second] = [&versions[..2], &versions[2..]].map(|rows| staged(&target, COPY, rows).0);
     if let (MoveStep::ImportTable(first), MoveStep::ImportTable(second)) = (&mut first, &mut second) {
-        (first.to.done, second.from) = (false, first.to.cursor.clone());
+        first.to.done = false;
+        second.from = first.to.cursor.clone();
     }
     let entries = log([of_job(1, first), Command::TakeDigest { request_id: 0 }, of_job(1, second)]);
     for (applied, durable) in [(0..3, 2), (2..5, 4)] {
@@ -121,10 +128,12 @@ async fn no_entry_that_reads_the_rows_of_a_later_table_is_replayed() {
 #[expect(clippy::disallowed_methods, reason = "damages a file")]
 async fn a_replica_without_the_file_asks_for_it_and_never_skips_its_entry() {
     for is_missing in [true, false] {
-        let (dir, env) = (TempDir::new().unwrap(), env());
+        let dir = TempDir::new().unwrap();
+        let env = env();
         let target = Machine::open(&env, dir.path());
         let (step, id) = staged(&target, COPY, &versions());
-        let (entries, path) = (log([of_job(1, step)]), dir.path().join(TABLES).join(id.to_string()));
+        let entries = log([of_job(1, step)]);
+        let path = dir.path().join(TABLES).join(id.to_string());
         assert_eq!(target.handle.missing_table(&entries[2]), None);
         if is_missing { std::fs::remove_file(path) } else { std::fs::write(path, "damaged") }.unwrap();
         let mut target = crash(&dir, &env, target);
@@ -137,7 +146,8 @@ async fn a_replica_without_the_file_asks_for_it_and_never_skips_its_entry() {
 
 #[test]
 fn a_table_takes_only_ordered_versions_of_its_interval() {
-    let (versions, builder) = (versions(), |interval| TableBuilder::new(COPY, interval).unwrap());
+    let versions = versions();
+    let builder = |interval| TableBuilder::new(COPY, interval).unwrap();
     assert!(builder(interval("c", "d")).append(&versions).is_err());
     assert!(builder(moving()).append(&versions).unwrap().append(&versions[3..]).is_err());
     assert!(builder(moving()).finish().unwrap().is_none());

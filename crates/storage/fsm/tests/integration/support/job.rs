@@ -75,8 +75,10 @@ impl Driver {
     }
 
     pub fn observe(&self) -> Observed {
-        let (source, target) = (&self.source.state.moves, &self.target.state.moves);
-        let (source, target) = (source.source_view(JOB), target.import_view(JOB));
+        let source = &self.source.state.moves;
+        let target = &self.target.state.moves;
+        let source = source.source_view(JOB);
+        let target = target.import_view(JOB);
         let locked = moves_locked(&self.source);
         Observed {
             source,
@@ -212,7 +214,8 @@ impl Driver {
             RowKind::Record => import.records.cursor.clone(),
         };
         let source = self.source.state.moves.source(JOB).unwrap();
-        let (armed_at, snapshot) = (source.armed_at, self.source.store.snapshot());
+        let armed_at = source.armed_at;
+        let snapshot = self.source.store.snapshot();
         let exported = snapshot.export(kind, source.shard, &moving(), source.safe_point, &from, BUDGET).unwrap();
         let rows = ChunkRows::Copied { kind, from, to: exported.cursor, done: exported.done, rows: exported.rows };
         self.step(Side::Target, MoveStep::ImportChunk(Chunk { armed_at, rows, close: None }));
@@ -221,8 +224,10 @@ impl Driver {
     fn copy_tracked(&mut self, close: bool) {
         let from = self.target.state.moves.import(JOB).unwrap().tracked;
         let source = self.source.state.moves.source(JOB).unwrap();
-        let (armed_at, change) = (source.armed_at, source.change);
-        let (snapshot, marks) = (self.source.store.snapshot(), CopyMarks::default());
+        let armed_at = source.armed_at;
+        let change = source.change;
+        let snapshot = self.source.store.snapshot();
+        let marks = CopyMarks::default();
         let exported = snapshot.export_tracked(source.shard, JOB, from, &marks, BUDGET).unwrap();
         let rows = ChunkRows::Tracked { from, to: exported.next, rows: exported.rows };
         let base = self.job.base.map(|base| RowChecksum { hash: base.hash, rows: base.rows });

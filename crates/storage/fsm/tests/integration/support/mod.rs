@@ -165,7 +165,9 @@ impl Replica {
         self.changes.extend_from_slice(&prepared.changes);
         let Committed { state, catalog, applied, replies } = prepared.commit().unwrap();
         state.validate().unwrap();
-        (self.state, self.catalog, self.applied) = (state, catalog, applied);
+        self.state = state;
+        self.catalog = catalog;
+        self.applied = applied;
         self.log.extend_from_slice(entries);
         self.set_gc();
         replies
@@ -173,11 +175,14 @@ impl Replica {
 
     /// Simulates a crash, recovers from the durable state and the log, and asserts that the state is unchanged.
     pub fn restart(&mut self) {
-        let (dir, group) = (self.store.dir().to_owned(), self.applied.group);
+        let dir = self.store.dir().to_owned();
+        let group = self.applied.group;
         let nowhere = tempfile::tempdir().unwrap();
         let placeholder = Self::open_group(&self.env, &nowhere.path().join("store"), group);
         let before = std::mem::replace(self, placeholder);
-        let (env, log, state) = (before.env.clone(), before.log.clone(), Arc::clone(&before.state));
+        let env = before.env.clone();
+        let log = before.log.clone();
+        let state = Arc::clone(&before.state);
         drop(before);
         *self = Self::open_group(&env, &dir, group);
         let next = self.next_index();
@@ -325,7 +330,9 @@ pub fn commit(txn: TxnRef, start_ts: u64, mutations: Vec<Mutation>, reads: ReadS
 /// Builds a prepare that uses `start_ts` as its fingerprint.
 pub fn prepare(txn: TxnRef, start_ts: u64, primary: &str, mutations: Vec<Mutation>) -> TxnWrite {
     let supersedes = txn.attempt.number > 1;
-    let (primary, start_ts, fingerprint) = (key(primary), ts(start_ts), start_ts);
+    let primary = key(primary);
+    let fingerprint = start_ts;
+    let start_ts = ts(start_ts);
     TxnWrite::Prepare(TxnPrepare {
         txn,
         start_ts,
@@ -340,7 +347,8 @@ pub fn prepare(txn: TxnRef, start_ts: u64, primary: &str, mutations: Vec<Mutatio
 
 pub fn decide(txn: TxnRef, start_ts: u64, commit_ts: u64, keys: &[&str], remote: &[&str]) -> TxnWrite {
     let all = |names: &[&str]| names.iter().map(|name| key(name)).collect();
-    let (keys, remote) = (all(keys), all(remote));
+    let keys = all(keys);
+    let remote = all(remote);
     TxnWrite::Decide(TxnDecide {
         txn,
         start_ts: ts(start_ts),

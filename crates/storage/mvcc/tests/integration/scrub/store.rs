@@ -47,7 +47,8 @@ fn assert_finds_all(path: &Path, step: usize, check: impl Fn() -> io::Result<()>
         assert!(checked.as_ref().is_err_and(is_damage), "{path:?}, {what}: {checked:?}");
     };
     check().unwrap();
-    let (bytes, file) = (fs::read(path).unwrap(), File::options().write(true).open(path).unwrap());
+    let bytes = fs::read(path).unwrap();
+    let file = File::options().write(true).open(path).unwrap();
     for at in (0..bytes.len()).rev().step_by(step) {
         file.write_all_at(&[bytes[at] ^ (1 << (at % 8))], at as u64).unwrap();
         finds(format!("flipped at {at}"));
@@ -97,7 +98,8 @@ fn tables_of_every_shape_are_verified() {
 #[test]
 fn the_tables_and_manifests_of_every_release_are_intact() {
     for release in ["0.2", "0.3", "0.4", "0.5", "0.6", "0.7"] {
-        let (root, mut tables) = (tempfile::tempdir().unwrap(), 0);
+        let root = tempfile::tempdir().unwrap();
+        let mut tables = 0;
         let archive = format!("{}/../../../tests/e2e/release-{release}/cluster.tar.gz", env!("CARGO_MANIFEST_DIR"));
         let listing = Command::new("tar").args(["-xvf", &archive]).current_dir(&root).output().unwrap();
         for name in String::from_utf8(listing.stdout).unwrap().lines() {
@@ -123,11 +125,13 @@ fn an_unknown_format_is_not_damage() {
         |table| table.set_index_block_restart_interval(16),
     ];
     for change in changes {
-        let (mut table, mut options) = (BlockBasedOptions::default(), Options::default());
+        let mut table = BlockBasedOptions::default();
+        let mut options = Options::default();
         table.set_format_version(6);
         change(&mut table);
         options.set_block_based_table_factory(&table);
-        let (file, mut writer) = (tempfile::NamedTempFile::new().unwrap(), SstFileWriter::create(&options));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut writer = SstFileWriter::create(&options);
         writer.open(file.path()).unwrap();
         (100..200).for_each(|key| writer.put(key.to_string(), [0; 1_000]).unwrap());
         writer.finish().unwrap();
@@ -139,9 +143,11 @@ fn an_unknown_format_is_not_damage() {
 #[test]
 fn damage_to_the_control_files_is_found() {
     let root = tempfile::tempdir().unwrap();
-    let (store, scratch) = (store(root.path(), 3, 2), root.path().join("scratch"));
+    let store = store(root.path(), 3, 2);
+    let scratch = root.path().join("scratch");
     let path = store.dir().join(fs::read_to_string(store.dir().join("CURRENT")).unwrap().trim());
-    let (len, check) = (|| fs::metadata(&path).unwrap().len(), || manifest::verify(&store, &scratch));
+    let len = || fs::metadata(&path).unwrap().len();
+    let check = || manifest::verify(&store, &scratch);
     assert_finds_all(&path, 61, check);
     assert_finds_all(&store.dir().join("CURRENT"), 1, check);
     assert_finds_all(&store.dir().join("FORMAT"), 1, check);

@@ -63,7 +63,8 @@ impl History {
         let time = self.time();
         let (replica, values) = self.now.groups.get_mut(&group).unwrap();
         change(replica, values);
-        (replica.highest, replica.position.index) = (time, replica.position.index + 1);
+        replica.highest = time;
+        replica.position.index += 1;
         self.past.push(self.now.clone());
     }
 
@@ -86,7 +87,8 @@ impl History {
             let locks = Locks { txn: txn.clone(), primary: key(first), keys: vec![key(n)] };
             self.step(self.owner(n).0, |one, _| one.locks.push(locks));
         }
-        let (commits, commit_ts) = (self.rng.random_bool(0.8), self.time());
+        let commits = self.rng.random_bool(0.8);
+        let commit_ts = self.time();
         if commits {
             self.now.acknowledged.extend([(first, commit_ts), (second, commit_ts)]);
         }
@@ -111,7 +113,9 @@ impl History {
         let (neighbour, left) = self.owner(start.saturating_sub(1));
         let shard = if neighbour == target { left.rows.shard } else { ShardId(id) };
         let rows = Rows { interval: interval(&keys), shard, last_commit: None, prefixes: [].into() };
-        let (job, epoch, version) = (JobId(id), JobEpoch(1), CatalogVersion(2 * id));
+        let job = JobId(id);
+        let epoch = JobEpoch(1);
+        let version = CatalogVersion(2 * id);
 
         let import = Import { rows: rows.clone(), job, source: GroupId(source), closed_in: None };
         self.step(target, |one, _| one.imports.push(import));
@@ -161,7 +165,8 @@ fn every_loss_is_reported_and_the_newest_rows_win() {
     for seed in 0..20 {
         let History { past, mut rng, .. } = History::new(seed);
         for (end, world) in past.iter().enumerate() {
-            let (mut nodes, mut best) = ([node(1, []), node(2, [])], BTreeMap::new());
+            let mut nodes = [node(1, []), node(2, [])];
+            let mut best = BTreeMap::new();
             for group in 1..=4 {
                 let lag = if rng.random() { end.min(4) } else { end };
                 let states = [&past[end - rng.random_range(0..=lag)].groups[&group], &world.groups[&group]];

@@ -61,7 +61,8 @@ fn the_rows_correct_the_known_state_and_every_doubt_is_reported() {
         (Dropping, "dII", "dropping intact holds"),
     ] {
         let plan = plan(&[survivor(map(9, 1, state), groups)], OPTIONS).unwrap();
-        let (planned, catalog) = (&plan.keyspaces[0], rebuild(&Catalog::default(), &plan).unwrap());
+        let planned = &plan.keyspaces[0];
+        let catalog = rebuild(&Catalog::default(), &plan).unwrap();
         let record = catalog.keyspace(1).unwrap();
         let mut words = vec![record.keyspace.state.name(), planned.condition.name()];
         words.extend(planned.restarts.then_some("restarts"));

@@ -71,7 +71,8 @@ fn survivor(world: &World, group: usize, voters: &[&[u64]]) -> Replica {
     let starts: [Bytes; 4] = ["".into(), "app/m".into(), "n".into(), [&primary[..], b"m"].concat().into()];
     let end = starts.get(group + 1).cloned().map_or(End::Unbounded, End::Key);
     let mut replica = Replica { locks: Vec::new(), ..owner(group as u64 + 2, voters, world.versions[group]) };
-    let (rows, key) = (&mut replica.owned[0].rows, Key(if group < 2 { "app/".into() } else { primary }));
+    let rows = &mut replica.owned[0].rows;
+    let key = Key(if group < 2 { "app/".into() } else { primary });
     rows.interval = Interval::new(starts[group].clone(), end).unwrap();
     rows.last_commit = world.values[group].map(Timestamp::from_raw);
     rows.prefixes.extend(rows.last_commit.map(|last_commit| Prefix { key, last_commit }));
@@ -81,7 +82,8 @@ fn survivor(world: &World, group: usize, voters: &[&[u64]]) -> Replica {
 /// Hazard H64.
 #[test]
 fn an_intact_keyspace_has_all_its_keys_and_no_purge_takes_a_reused_prefix() {
-    let (past, mut rng) = (history(), StdRng::seed_from_u64(0));
+    let past = history();
+    let mut rng = StdRng::seed_from_u64(0);
     for end in (0..past.len()).flat_map(|end| [end; 60]) {
         let lags = [0.25, 0.25, 0.25, 0.25, 0.75].map(|odds| rng.random_bool(odds).then(|| rng.random_range(0..=end)));
         let world = |n: usize| &past[lags[n].unwrap_or(end)];
@@ -89,7 +91,8 @@ fn an_intact_keyspace_has_all_its_keys_and_no_purge_takes_a_reused_prefix() {
         let replicas = (0..4).map(|n| survivor(world(n), n, voters(n))).chain([replica(1, voters(4))]);
         let plan = plan(&[Inspection { keyspaces: world(4).map.clone(), ..node(1, replicas) }], OPTIONS).unwrap();
         let Some(planned) = plan.keyspaces.first() else { continue };
-        let (state, at) = (plan.keyspace_map.get(1).unwrap().state, format!("step {end}, {lags:?}: {planned:?}"));
+        let state = plan.keyspace_map.get(1).unwrap().state;
+        let at = format!("step {end}, {lags:?}: {planned:?}");
         for key in 0..2 {
             let [fallback, primary] = [key, key + 2].map(|n| world(n).values[n]);
             assert!(!planned.purges || fallback != Some(REUSED), "{at}");

@@ -31,7 +31,8 @@ fn replica(group: u64, voters: &[&[u64]]) -> Replica {
 /// A replica that owns all keys, and has one lock.
 fn owner(group: u64, voters: &[&[u64]], version: u64) -> Replica {
     let Replica { mut owned, locks, .. } = sample().replicas.remove(0);
-    (owned[0].version, owned[0].rows.shard) = (CatalogVersion(version), ShardId(group));
+    owned[0].version = CatalogVersion(version);
+    owned[0].rows.shard = ShardId(group);
     Replica { owned, locks, ..replica(group, voters) }
 }
 
@@ -96,7 +97,8 @@ fn the_highest_term_beats_a_longer_log_even_on_a_learner() {
 
 #[test]
 fn a_closed_import_needs_a_handover_and_yields_to_an_intact_source() {
-    let (rows, version) = (owner(3, INTACT, 1).owned.remove(0).rows, CatalogVersion(5));
+    let rows = owner(3, INTACT, 1).owned.remove(0).rows;
+    let version = CatalogVersion(5);
     let release = Release { interval: rows.interval.clone(), target: GroupId(3), version };
     let import = Import { rows, job: JobId(0), source: GroupId(2), closed_in: Some(JobEpoch(0)) };
     let summary = CatalogSummary { handovers: vec![Handover { version, ..Handover::default() }], ..Default::default() };
@@ -130,13 +132,15 @@ fn a_marker_commits_its_attempt_but_a_stale_record_yields_to_an_intact_owner() {
 #[test]
 fn a_damaged_range_within_a_span_puts_its_transaction_in_doubt() {
     let is_in_doubt = |remote: &[&'static str]| {
-        let (mut outer, mut middle) = (owner(2, INTACT, 1), Replica { locks: Vec::new(), ..owner(3, DAMAGED, 2) });
+        let mut outer = owner(2, INTACT, 1);
+        let mut middle = Replica { locks: Vec::new(), ..owner(3, DAMAGED, 2) };
         let below = Interval::new("", End::Key("m".into())).unwrap();
         outer.owned.push(outer.owned[0].clone());
         outer.owned[0].rows.interval = below;
         middle.owned[0].rows.interval = Interval::prefix("m");
         outer.owned[1].rows.interval = Interval::new("n", End::Unbounded).unwrap();
-        let (txn, remote) = (outer.locks.remove(0).txn, remote.iter().map(|&key| Key(key.into())).collect());
+        let txn = outer.locks.remove(0).txn;
+        let remote = remote.iter().map(|&key| Key(key.into())).collect();
         outer.commits.push(Commit { txn, commit_ts: Timestamp::from_raw(5), primary: Some(Key("a".into())), remote });
         plan(&[node(1, [outer, middle])], OPTIONS).unwrap().transactions.iter().any(|one| one.in_doubt)
     };

@@ -85,7 +85,8 @@ impl Application {
         for (batch, response) in &round.range_delete {
             assert_eq!(call!(self, KvClient.delete_range(batch)).unwrap(), *response);
         }
-        let (commit, commit_ts) = (TxnCommitRequest { attempt: 2, ..round.commit.0.clone() }, round.commit.1);
+        let commit = TxnCommitRequest { attempt: 2, ..round.commit.0.clone() };
+        let commit_ts = round.commit.1;
         assert_eq!(call!(self, TxnClient.commit(commit)).unwrap().commit_ts, commit_ts);
         let TxnCommitRequest { txn_id, start_ts, mutations, timeout_ms, .. } = commit;
         let abort = TxnAbortRequest { txn_id, primary: mutations[0].key.clone(), start_ts, timeout_ms, keyspace_id: 0 };
@@ -108,11 +109,12 @@ impl Application {
         let get = GetRequest { key: keys[0].clone(), options: read_options() };
         assert_eq!(call!(self, KvClient.get(get)).unwrap().version, expect[0].version);
         let range = Some(KeyRange::default());
-        let (mut scan, mut count) =
-            (ScanRequest { range, count_only: true, options: read_options(), ..ScanRequest::default() }, 0);
+        let mut scan = ScanRequest { range, count_only: true, options: read_options(), ..ScanRequest::default() };
+        let mut count = 0;
         loop {
             let page = call!(self, KvClient.scan(scan)).unwrap();
-            (count, scan.cursor) = (count + page.count, page.cursor);
+            count += page.count;
+            scan.cursor = page.cursor;
             if scan.cursor.is_empty() {
                 break;
             }
@@ -137,7 +139,9 @@ impl Application {
     async fn delete_range(&mut self, start: Bytes, end: Bytes) -> Vec<(DeleteRangeRequest, DeleteRangeResponse)> {
         let before = self.rows.len();
         self.rows.retain(|key, _| !(&start..&end).contains(&key));
-        let (range, mut cursor, mut batches) = (Some(KeyRange { start, end: Some(end) }), Bytes::new(), Vec::new());
+        let range = Some(KeyRange { start, end: Some(end) });
+        let mut cursor = Bytes::new();
+        let mut batches = Vec::new();
         while batches.is_empty() || !cursor.is_empty() {
             let request = DeleteRangeRequest { range: range.clone(), cursor, options: self.write_options() };
             let response = call!(self, KvClient.delete_range(request)).unwrap();
@@ -150,7 +154,8 @@ impl Application {
 
     /// Writes `keys` in a transaction, and runs it again after a conflict.
     async fn commit(&mut self, keys: Vec<Bytes>) -> (TxnCommitRequest, u64) {
-        let (value, until) = (self.value(), std::time::Instant::now() + super::TIMEOUT);
+        let value = self.value();
+        let until = std::time::Instant::now() + super::TIMEOUT;
         let update = Some(mutation::Update::Put(PutUpdate { value: value.clone(), ttl_ms: 0 }));
         loop {
             let begun = call!(self, TxnClient.begin(TxnBeginRequest { timeout_ms: TIMEOUT_MS })).unwrap();

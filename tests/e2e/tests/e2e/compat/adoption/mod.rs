@@ -42,7 +42,8 @@ async fn adopt_under_a_generated_client(nodes: u64) {
     let mut application = Application::new(&cluster.endpoints(), STAGES.len()).await;
     let first = application.round(0).await;
 
-    let (stage, finished) = (Cell::new(Some(0)), watch::Sender::new(None));
+    let stage = Cell::new(Some(0));
+    let finished = watch::Sender::new(None);
     let work = async {
         let mut previous = first.clone();
         while let Some(stage) = stage.get() {

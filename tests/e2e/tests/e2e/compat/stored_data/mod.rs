@@ -55,7 +55,8 @@ fn shuttle(client: &Client) -> Shuttle {
 
 /// Lifts the rate limit of the interrupted move, and waits until it is done.
 async fn finish_move(client: &Client, job: u64) {
-    let (shuttle, job) = (shuttle(client), JobId(job));
+    let shuttle = shuttle(client);
+    let job = JobId(job);
     shuttle.adjust(job, Pace { max_bytes_per_second: Some(0), ..Pace::RELAXED }).await.unwrap();
     assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
     assert_eq!(shuttle.direction().await.unwrap().0, GroupId(3));

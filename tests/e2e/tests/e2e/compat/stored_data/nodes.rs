@@ -48,7 +48,8 @@ async fn the_nodes_of_release_0_6_keep_their_findings_and_repair_their_marked_re
     for node in [NodeId(1), NodeId(3)] {
         cluster.node(node).wait_ready(TIMEOUT).await.unwrap();
     }
-    let (client, cli) = (cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT), Cli::of(&cluster));
+    let client = cluster.client_of(NodeId(1)).await.unwrap().with_deadline(TIMEOUT);
+    let cli = Cli::of(&cluster);
     assert_eq!(cli.text("scan --timeout 1m").await, expected.rows);
     for (name, (id, status)) in &expected.transactions {
         assert_eq!(&cli.json(&format!("txn status {id} z/{name} --timeout 1m")).await["status"], status);

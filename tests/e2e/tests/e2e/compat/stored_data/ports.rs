@@ -154,7 +154,8 @@ async fn the_data_directory_of_release_0_6_opens_whole_and_its_popped_jobs_retur
 #[ignore = "deep tier"]
 async fn the_encrypted_backup_of_release_0_6_restores_every_port_its_quota_and_its_popped_jobs() {
     let site = Site::new("0.6", with_all_ports(Cluster::builder()).with_tls());
-    let (cluster, node) = (&site.cluster, &site.cluster.nodes()[0]);
+    let cluster = &site.cluster;
+    let node = &site.cluster.nodes()[0];
     site.start("backups.tar.gz").await;
     site.restore("--with-settings").await;
     // Before the restore, the node's lease on its pops would keep the target from being empty.
@@ -187,7 +188,8 @@ async fn the_data_directory_of_release_0_7_gives_the_same_answers_at_this_cluste
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owner_files_of_release_0_7_expose_the_volume_of_another_node() {
     for volume in ["raftlog", "groups"] {
-        let (site, other) = (site_of_0_7(), site_of_0_7());
+        let site = site_of_0_7();
+        let other = site_of_0_7();
         resume_at(&site.cluster, unpack(&recorded("0.7", "cluster.tar.gz"), &site.cluster));
         unpack::<i64>(&recorded("0.7", "standby.tar.gz"), &other.cluster);
         let [own, foreign] = [&site, &other].map(|site| site.cluster.nodes()[0].data_dir().join(volume));

@@ -101,7 +101,8 @@ async fn record(archive: &Path) {
     })
     .await;
     let snapshot = (snapshot_ts.raw(), rows(&client, Some(snapshot_ts)).await);
-    let (rows, audit_log) = (rows(&client, None).await, audit_log(&client).await);
+    let rows = rows(&client, None).await;
+    let audit_log = audit_log(&client).await;
     interrupt_transaction(&cluster, NodeId(1), "prepared", Place::TxnPrepared.into()).await;
     interrupt_transaction(&cluster, NodeId(2), "committed", CrashPoint::Txn(TxnEntry::Decide, Moment::Answered)).await;
     for replica in cluster.node_status(NodeId(1)).await.unwrap().replicas {

@@ -94,7 +94,8 @@ impl Generator {
     }
 
     fn put(&mut self) -> pb::PutRequest {
-        let (ignore_value, ignore_lease) = (self.one_in(10), self.one_in(10));
+        let ignore_value = self.one_in(10);
+        let ignore_lease = self.one_in(10);
         pb::PutRequest {
             key: self.key(),
             value: self.sometimes(if ignore_value { 8 } else { 1 }, Self::value),

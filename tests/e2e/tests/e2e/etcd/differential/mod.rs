@@ -48,7 +48,8 @@ async fn random_requests_get_the_same_responses_as_from_etcd() {
 async fn random_requests_get_the_same_responses_as_from_etcd_while_ranges_move() {
     let drover = Etcd::start(Cluster::builder().nodes(3).data_groups(3)).await;
     let mut pair = Pair::start((1..=3).map(|node| drover.client(node)).collect()).await;
-    let (churning, mut generator) = (drover.churn().await.start(&SPLITS), Generator::new(!seed()));
+    let churning = drover.churn().await.start(&SPLITS);
+    let mut generator = Generator::new(!seed());
     run(&mut pair, &mut generator, 8_000).await;
     // One more round makes sure that requests meet splits, moves and merges on any machine.
     let finished = tokio::spawn(churning.finish());

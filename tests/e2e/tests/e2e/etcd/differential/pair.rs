@@ -37,7 +37,8 @@ pub struct Pair {
 impl Pair {
     pub async fn start(nodes: Vec<Client>) -> Self {
         let _process = ReferenceEtcd::start(&["--unsafe-no-fsync"]).await.unwrap();
-        let (etcd, revisions) = (dial(&Dialer::default(), &_process.address()), Revisions::new());
+        let etcd = dial(&Dialer::default(), &_process.address());
+        let revisions = Revisions::new();
         Self { _process, etcd, nodes, revisions, mark: 1, watches: Vec::new(), report: Report::default() }
     }
 

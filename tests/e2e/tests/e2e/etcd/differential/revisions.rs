@@ -132,7 +132,8 @@ impl Revisions {
 
     pub fn rows<'a>(&self, rows: impl IntoIterator<Item = &'a mut pb::KeyValue>) {
         for row in rows {
-            (row.create_revision, row.mod_revision) = (self.commit(row.create_revision), self.commit(row.mod_revision));
+            row.create_revision = self.commit(row.create_revision);
+            row.mod_revision = self.commit(row.mod_revision);
         }
     }
 

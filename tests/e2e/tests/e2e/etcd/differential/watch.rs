@@ -38,7 +38,8 @@ impl Watch {
     /// behind.
     pub async fn finish(mut self, retry: Duration) -> Result<Watched, Status> {
         let mut watched = Watched { last: self.created.clone(), created: self.created, events: Vec::new() };
-        let (deadline, mut must_ask) = (Instant::now() + TIMEOUT, true);
+        let deadline = Instant::now() + TIMEOUT;
+        let mut must_ask = true;
         while !watched.last.canceled && watched.last.watch_id != -1 {
             if must_ask {
                 let request_union = Some(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));

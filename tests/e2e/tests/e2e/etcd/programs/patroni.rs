@@ -28,7 +28,9 @@ pub struct Member {
 
 impl Member {
     pub fn start(etcd: &Etcd, name: &str) -> Self {
-        let (dir, postgres, api) = (etcd.cluster.dir().join(name), Port::take().unwrap(), Port::take().unwrap());
+        let dir = etcd.cluster.dir().join(name);
+        let postgres = Port::take().unwrap();
+        let api = Port::take().unwrap();
         std::fs::create_dir(&dir).unwrap();
         std::os::unix::fs::chown(&dir, Some(65534), Some(65534)).unwrap();
         let config = json!({
@@ -113,7 +115,8 @@ async fn fail_over() {
     assert_eq!(leader_key().await, before);
     assert!(!first.process.log().to_lowercase().contains("demot"), "the primary stepped down");
 
-    let (lost, moves) = (Instant::now(), churn.moves());
+    let lost = Instant::now();
+    let moves = churn.moves();
     drop(first);
     second.wait_result("select pg_is_in_recovery()", "f").await;
     // A primary that had not renewed its lease for half the TTL would have stepped down.

@@ -36,7 +36,8 @@ async fn wait_collected(client: &Client, revision: i64) {
 async fn a_watch_of_one_key_gets_every_change_since_its_start() {
     let etcd = Etcd::single().await;
     let client = etcd.client(1);
-    let (first, second) = (write(&client, &["k"], 1).await, write(&client, &["k"], 2).await);
+    let first = write(&client, &["k"], 1).await;
+    let second = write(&client, &["k"], 2).await;
     let later = write(&client, &["other"], 1).await;
     let mut streams = Vec::new();
     for (start, prev_kv, expected) in [
@@ -65,7 +66,8 @@ async fn a_standby_resumes_without_history_unless_a_client_compacted() {
     let etcd = Etcd::start(forgetful().nodes(1).data_groups(1)).await;
     Cli::of(&etcd.cluster).text("keyspace history etcd off").await;
     let client = etcd.client(1);
-    let (elected, began) = (write(&client, &["leader", "k"], 4096).await, write(&client, &["standby"], 1).await);
+    let elected = write(&client, &["leader", "k"], 4096).await;
+    let began = write(&client, &["standby"], 1).await;
     wait_collected(&client, write(&client, &["k"], 1).await).await;
     etcd.cluster.kill_all().unwrap();
     etcd.cluster.start_all(TIMEOUT).await.unwrap();
@@ -87,8 +89,11 @@ async fn a_standby_resumes_without_history_unless_a_client_compacted() {
 #[ignore = "deep tier"]
 async fn a_new_keyspace_alone_keeps_its_history_through_moves_merges_and_restarts_until_space_is_short() {
     let etcd = Etcd::start(forgetful().data_groups(2)).await;
-    let (client, cli, churn) = (etcd.client(1), Cli::of(&etcd.cluster), etcd.churn().await);
-    let (inside, outside) = (etcd.native().await, etcd.cluster.client().await.unwrap());
+    let client = etcd.client(1);
+    let cli = Cli::of(&etcd.cluster);
+    let churn = etcd.churn().await;
+    let inside = etcd.native().await;
+    let outside = etcd.cluster.client().await.unwrap();
     let first = write(&client, &["a", "k"], 4096).await;
     write(&client, &["a", "k"], 4096).await;
     let last = delete_all(&client).await;
@@ -153,7 +158,8 @@ async fn a_watch_that_resumes_on_a_lost_group_leaves_its_stream_open() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_watch_that_resumes_after_a_restart_reads_under_a_tenth_of_100_megabytes() {
-    let (etcd, value) = (Etcd::start(change_cost::builder(1)).await, noise());
+    let etcd = Etcd::start(change_cost::builder(1)).await;
+    let value = noise();
     let client = etcd.client(1);
     for n in 0..1_000 {
         client.call(put(format!("{n:04}"), value.clone())).await.unwrap();

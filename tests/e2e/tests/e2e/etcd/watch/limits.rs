@@ -12,7 +12,8 @@ use super::*;
 async fn a_thousand_watches_get_a_large_revision_before_progress_in_bounded_memory() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).set("watch.max_watchers", 1_000)).await;
     wait_watches(&etcd, 0).await;
-    let (client, node) = (etcd.client(1), &etcd.cluster.nodes()[0]);
+    let client = etcd.client(1);
+    let node = &etcd.cluster.nodes()[0];
     let mut stream = Stream::open(&client, all_from(0)).await;
     (0..1_000).for_each(|_| stream.create(all_from(0)));
     for id in 1..1_000 {
@@ -38,7 +39,8 @@ async fn a_stalled_client_is_told_to_resume_and_misses_nothing() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).set("watch.stall_timeout_ms", "5s")).await;
     let endpoint = Endpoint::from_shared(format!("http://{}", etcd.address(1))).unwrap();
     let slow = Client::new(endpoint.initial_stream_window_size(16 << 10).connect_lazy());
-    let (client, mut stream) = (etcd.client(1), Stream::open(&slow, all_from(0)).await);
+    let client = etcd.client(1);
+    let mut stream = Stream::open(&slow, all_from(0)).await;
     for _ in 0..100 {
         write(&client, &["k"], 50_000).await;
     }

@@ -12,7 +12,8 @@ const KEYS: [&str; 3] = ["a", "m", "z"];
 /// versions count the events.
 async fn list_and_watch(client: &Client) -> usize {
     let list = client.call(range_all()).await.unwrap();
-    let (mut versions, mut seen) = ([list.kvs[0].version; 2], [revision(list.header); 2]);
+    let mut versions = [list.kvs[0].version; 2];
+    let mut seen = [revision(list.header); 2];
     let mut stream = Stream::open(client, Create { prev_kv: true, ..all_from(seen[0] + 1) }).await;
     stream.create(Create { prev_kv: true, start_revision: seen[1] + 1, ..key("z") });
     for _ in 0..5 {
@@ -25,7 +26,8 @@ async fn list_and_watch(client: &Client) -> usize {
                 assert_eq!(events.iter().map(|event| kv(event).key.clone()).collect::<Vec<_>>(), KEYS[id * 2..]);
                 assert_eq!(events[0].prev_kv.as_ref().unwrap().version, versions[id]);
                 assert!(kv(&events[0]).mod_revision > seen[id]);
-                (versions[id], seen[id]) = (kv(&events[0]).version, kv(&events[0]).mod_revision);
+                versions[id] = kv(&events[0]).version;
+                seen[id] = kv(&events[0]).mod_revision;
             }
             assert!(!response.canceled && (response.created || revision(response.header) == seen[id]));
         };
@@ -40,7 +42,8 @@ async fn list_and_watch(client: &Client) -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_list_and_a_watch_miss_and_repeat_nothing_and_progress_overtakes_nothing_during_moves() {
     let etcd = Etcd::single().await;
-    let (client, is_done) = (etcd.client(1), Cell::new(false));
+    let client = etcd.client(1);
+    let is_done = Cell::new(false);
     // A revision is larger than a watch's first page.
     write(&client, &KEYS, 3_000).await;
     let churn = etcd.churn().await.start(&["g", "t"]);
@@ -63,7 +66,8 @@ async fn a_list_and_a_watch_miss_and_repeat_nothing_and_progress_overtakes_nothi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_that_breaks_after_any_response_loses_no_part_of_a_large_revision() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(2).set("limits.inflight_bytes", "32MiB")).await;
-    let (client, keys) = (etcd.client(1), (0..100).map(|n| format!("k{n:02}")).collect::<Vec<_>>());
+    let client = etcd.client(1);
+    let keys = (0..100).map(|n| format!("k{n:02}")).collect::<Vec<_>>();
     let written = [write(&client, &keys, 12_000).await, write(&client, &keys, 12_000).await, delete_all(&client).await];
     let mut start = 1;
     for expected in written {

@@ -11,7 +11,8 @@ use crate::watch_service::metric;
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_that_are_requested_together_share_round_trips_and_start_in_order() {
     let etcd = Etcd::start(Cluster::builder().nodes(3).with_proxies()).await;
-    let (cluster, client) = (&etcd.cluster, etcd.client(2));
+    let cluster = &etcd.cluster;
+    let client = etcd.client(2);
     cluster.lead(GroupId::DEFAULT, NodeId(1), TIMEOUT).await.unwrap();
     cluster.slow_links(&cluster.node_ids(), Duration::from_millis(40));
     let large = write(&client, &["large"], 10_000).await;

@@ -42,7 +42,8 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(seed: u64) -> Self {
-        let (mut rules, mut name) = (BTreeMap::<_, Vec<_>>::new(), "");
+        let mut rules = BTreeMap::<_, Vec<_>>::new();
+        let mut name = "";
         for line in include_str!("grammar.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             match line.strip_prefix("  ") {
                 Some(alternative) => rules.entry(name).or_default().push(alternative),
@@ -86,7 +87,8 @@ impl Generator {
         if words[0] == "!" {
             words.remove(0);
         } else if self.rng.random_ratio(1, 8) {
-            let (at, junk) = (self.rng.random_range(1..=words.len()), self.expand("$junk").words.remove(0));
+            let at = self.rng.random_range(1..=words.len());
+            let junk = self.expand("$junk").words.remove(0);
             match words.get_mut(at) {
                 None => words.push(junk),
                 Some(word) if at > 1 && self.rng.random_ratio(3, 4) => *word = junk,

@@ -39,7 +39,8 @@ async fn random_commands_get_the_same_replies_as_from_valkey() {
 async fn random_commands_cause_the_same_notifications_as_in_valkey() {
     for (rule, pipelines) in [("$command", 1_500), ("$group-command", 300), ("$string-mix", 300)] {
         let drover = Redis::single().await;
-        let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));
+        let mut servers = Servers::start(&drover).await;
+        let mut generator = Generator::new(seed());
         generator.rule = rule;
         servers.subscribe(&drover).await;
         servers.run(&mut generator, pipelines).await;
@@ -49,7 +50,8 @@ async fn random_commands_cause_the_same_notifications_as_in_valkey() {
 
 async fn compare_rule(rule: &'static str) {
     let drover = Redis::single().await;
-    let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));
+    let mut servers = Servers::start(&drover).await;
+    let mut generator = Generator::new(seed());
     generator.rule = rule;
     servers.run(&mut generator, 400).await;
     servers.finish().await;
@@ -69,7 +71,8 @@ async fn bitmaps_hyperloglogs_and_sorts_get_the_same_replies_as_from_valkey() {
 #[ignore = "deep tier"]
 async fn bulk_commands_get_the_same_replies_as_from_valkey() {
     let drover = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 3_000)).await;
-    let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(seed()));
+    let mut servers = Servers::start(&drover).await;
+    let mut generator = Generator::new(seed());
     generator.has_bulk = true;
     servers.run(&mut generator, 400).await;
     servers.finish().await;
@@ -79,7 +82,8 @@ async fn bulk_commands_get_the_same_replies_as_from_valkey() {
 #[ignore = "deep tier"]
 async fn random_commands_get_the_same_replies_as_from_valkey_while_ranges_move() {
     let drover = Redis::start(Cluster::builder().nodes(3).data_groups(3)).await;
-    let (mut servers, mut generator) = (Servers::start(&drover).await, Generator::new(!seed()));
+    let mut servers = Servers::start(&drover).await;
+    let mut generator = Generator::new(!seed());
     let churning = drover.churn().await.start(&splits());
     servers.run(&mut generator, 3_000).await;
     // One more round makes sure that commands meet splits, moves and merges on any machine.

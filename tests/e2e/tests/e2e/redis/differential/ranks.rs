@@ -30,8 +30,10 @@ fn random(rng: &mut StdRng, numbers: &Range<u32>, times: usize, pattern: &str) -
 
 /// With equal scores, the padding makes the start of each leaf long, so that a node has only a few entries.
 async fn compare_sorted_sets(score: &str, padding: usize, size: u32, times: usize) {
-    let (drover, rng) = (Redis::single().await, &mut StdRng::seed_from_u64(seed()));
-    let (mut servers, m) = (Servers::start(&drover).await, "m".repeat(padding));
+    let drover = Redis::single().await;
+    let rng = &mut StdRng::seed_from_u64(seed());
+    let mut servers = Servers::start(&drover).await;
+    let m = "m".repeat(padding);
     let by_member = format!("ZLEXCOUNT z [{m}# ({m}#; ZREVRANGEBYLEX z + [{m}# LIMIT # 2;");
     let mix = format!(
         "ZRANK z {m}#; ZREVRANK z {m}#; ZCOUNT z # (#; ZRANGE z # @; ZREVRANGE z # @; ZRANGEBYSCORE z {score} inf LIMIT # 2; \
@@ -76,7 +78,8 @@ async fn ranks_of_many_or_long_members_equal_those_of_valkey() {
 
 async fn compare_lists(halvings: u32, times: usize) {
     let drover = Redis::start(Cluster::builder().nodes(1).data_groups(1).set("txn.max_mutations", 1_000)).await;
-    let (mut servers, rng) = (Servers::start(&drover).await, &mut StdRng::seed_from_u64(seed()));
+    let mut servers = Servers::start(&drover).await;
+    let rng = &mut StdRng::seed_from_u64(seed());
     let mix = "LINDEX l #; LRANGE l -# -@; LSET l # #; LPOS l # RANK -1; LREM l 1 #; LREM l -2 #; LINSERT l BEFORE # #; \
                LINSERT l AFTER # #; LPUSH l # #; RPOPLPUSH l l; LPOP l 2; RPUSH l # #; LTRIM l 0 -2;";
     let push = format!("RPUSH l{};", each(0..1_500, " #"));

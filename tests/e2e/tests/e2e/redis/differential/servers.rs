@@ -163,7 +163,8 @@ impl Servers {
             Ok(Ok(replies)) => replies,
             failure => panic!("{failure:?} after {}", describe(pipeline)),
         };
-        let (mut results, mut queued) = (Vec::new(), Vec::<&Command>::new());
+        let mut results = Vec::new();
+        let mut queued = Vec::<&Command>::new();
         for (at, command) in pipeline.iter().enumerate() {
             match (command.name(), [0, 1, 2].map(|server| replies[server][at].clone())) {
                 ("EXEC", [Reply::Array(a), Reply::Array(b), Reply::Array(c)]) if a.len() == b.len() => {
@@ -186,7 +187,8 @@ impl Servers {
             .find(|(command, [drover, rest @ ..])| !rest.iter().any(|other| equal(command, drover, other)));
         let Some((command, replies)) = wrong else { return false };
         let [drover, valkey, redis] = replies.each_ref().map(|reply| format!("{reply:?}").replace(&padding(), "~"));
-        let (line, pipeline) = (describe(std::slice::from_ref(command)), describe(pipeline));
+        let line = describe(std::slice::from_ref(command));
+        let pipeline = describe(pipeline);
         let example = format!(
             "{line}\n  RESP{}:  {pipeline}\n  Drover: {drover:.600}\n  Valkey: {valkey:.600}\n  Redis:  {redis:.600}",
             2 + self.current % 2

@@ -50,7 +50,8 @@ impl Setup {
     }
 
     fn command(&self, flags: &str) -> tokio::process::Command {
-        let (source, target) = (self.reference.address(), self.drover.address(1));
+        let source = self.reference.address();
+        let target = self.drover.address(1);
         Cli::of(&self.drover.cluster).command(&format!("redis import {source} --to {target} --timeout 60s {flags}"))
     }
 
@@ -80,7 +81,8 @@ async fn wait_for(target: &mut Client, commands: &str, wanted: &str) {
 async fn follow_a_writer(setup: &Setup, size: usize, pad: usize, meanwhile: impl Future<Output = ()>) {
     let start = format!("local pad = ('x'):rep({pad})");
     setup.fill(&format!("{start} for i = 1, {size} do {PRODUCE} end c('xgroup', 'create', 'stream', 'g', 0)")).await;
-    let (mut source, mut target) = (setup.source().await, setup.drover.client(1).await);
+    let mut source = setup.source().await;
+    let mut target = setup.drover.client(1).await;
     call(&mut source, "XGROUP CREATE stream stuck 0").await;
     call(&mut source, &format!("XREADGROUP GROUP stuck c COUNT {} STREAMS stream >", size / 10)).await;
     let mut work = Box::pin(async {
@@ -135,7 +137,8 @@ async fn an_import_follows_valkey_during_moves() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_finds_what_tracking_does_not_report() {
     let setup = Setup::with_redis().await;
-    let (mut source, mut target) = (setup.source().await, setup.drover.client(1).await);
+    let mut source = setup.source().await;
+    let mut target = setup.drover.client(1).await;
     call(&mut source, "SET a 1").await;
     let import = setup.follow().await;
     let stream = "XADD s 1 f v; XADD s 2 f v; XGROUP CREATE s g 0; XGROUP CREATE s gone $; XADD t 1 f v";

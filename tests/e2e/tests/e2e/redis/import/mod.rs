@@ -63,7 +63,8 @@ impl Setup {
 /// Commas separate the commands.
 pub async fn assert_same(source: &mut Client, target: &mut Client, commands: &str) {
     for line in commands.split(',') {
-        let (original, copy) = (call(source, line).await, call(target, line).await);
+        let original = call(source, line).await;
+        let copy = call(target, line).await;
         assert!(original == copy, "{line}: {:.500} became {:.500}", show(&original), show(&copy));
     }
 }
@@ -73,7 +74,8 @@ async fn an_import_copies_every_type_with_its_expiry_and_notices_a_writer() {
     let setup = Setup::start(&[]).await;
     setup.fill(&format!("{EVERY_TYPE} c('select', 15) c('set', 'far', 1, 'ex', 3600)")).await;
     setup.assert_import("", 0, &["verified 260 keys"]).await;
-    let (mut source, mut target) = (setup.source().await, setup.drover.client(1).await);
+    let mut source = setup.source().await;
+    let mut target = setup.drover.client(1).await;
     assert_same(&mut source, &mut target, EVERY_TYPE_READS).await;
     setup.assert_import("", 4, &["is not empty", "nothing was changed"]).await;
 
@@ -110,7 +112,8 @@ async fn an_import_lists_what_it_cannot_copy() {
     setup.fill("c('set', 'k', 1) c('set', ('k'):rep(70000), 1) c('rpush', 'big', 1, ('a'):rep(9e6))").await;
     setup.fill("for i = 1, 99 do c('zadd', 'wide', i, i) end c('zadd', 'wide', 100, ('a'):rep(5000))").await;
     setup.fill("c('hset', 'both', 'a', 1, ('f'):rep(5e6), ('v'):rep(5e6))").await;
-    let (follow, large) = (setup.follow_flags(), ["key big: an element", "key both: ", "(70000 bytes)"]);
+    let follow = setup.follow_flags();
+    let large = ["key big: an element", "key both: ", "(70000 bytes)"];
     setup
         .assert_import(
             &format!("{follow} --allow-partial"),
@@ -143,7 +146,8 @@ async fn an_import_lists_what_it_cannot_copy() {
 
     setup.assert_import("--follow", 2, &["--cut-over-when"]).await;
     setup.assert_ends(&format!("dump.rdb --to {}", setup.drover.address(1)), 2, &["--dbfilename"]).await;
-    let (source, drover) = (setup.reference.address(), setup.drover.address(1));
+    let source = setup.reference.address();
+    let drover = setup.drover.address(1);
     setup.assert_ends(&format!("{drover} --to {source} --replace"), 4, &["is not Drover"]).await;
     setup.assert_ends(&format!("{drover} --to {drover} --replace"), 4, &["is Drover"]).await;
     setup.assert_import(&format!("--replace --expect-cluster {}", "1".repeat(32)), 4, &["--expect-cluster"]).await;
@@ -151,8 +155,10 @@ async fn an_import_lists_what_it_cannot_copy() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_logs_in_to_both_sides_and_never_prints_a_password() {
-    let (drover, port) = (Redis::start(Cluster::builder().nodes(1).with_tls()).await, Port::take().unwrap());
-    let (dir, address) = (drover.cluster.certs_dir().unwrap().display().to_string(), port.address());
+    let drover = Redis::start(Cluster::builder().nodes(1).with_tls()).await;
+    let port = Port::take().unwrap();
+    let dir = drover.cluster.certs_dir().unwrap().display().to_string();
+    let address = port.address();
     // Without PEXPIRETIME, the source is read like one before Redis 7.0.
     let flags = format!(
         "--tls-port {} --tls-cert-file {dir}/node.crt --tls-key-file {dir}/node.key --tls-ca-cert-file {dir}/ca.crt \
@@ -160,7 +166,8 @@ async fn an_import_logs_in_to_both_sides_and_never_prints_a_password() {
         address.rsplit_once(':').unwrap().1
     );
     let setup = Setup { reference: ReferenceValkey::start(&Vec::from_iter(flags.split(' '))).await.unwrap(), drover };
-    let (cli, mut source) = (Cli::of(&setup.drover.cluster), setup.source().await);
+    let cli = Cli::of(&setup.drover.cluster);
+    let mut source = setup.source().await;
     for line in [
         "SET k 1 EX 3600",
         "ACL SETUSER u on >a/secret ~* +@read +@connection +info +time",

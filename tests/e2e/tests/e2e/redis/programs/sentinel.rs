@@ -22,7 +22,8 @@ const STAGE_JOBS: usize = 100;
 fn sidekiq_loses_no_job_when_its_own_node_dies_as_root() {
     confined(async {
         let redis = Redis::start(Cluster::builder().data_groups(2)).await;
-        let (cluster, victim) = (&redis.cluster, agreed(&redis, &[1, 2, 3]).await);
+        let cluster = &redis.cluster;
+        let victim = agreed(&redis, &[1, 2, 3]).await;
         let survivors = Vec::from_iter((1..=3).filter(|node| *node != victim));
         let ports = [victim, survivors[0], survivors[1]].map(|node| port(&redis, node)).join(" ");
         let start = |arguments: &str| {
@@ -46,8 +47,8 @@ fn sidekiq_loses_no_job_when_its_own_node_dies_as_root() {
         start(&format!("0 {}", 2 * STAGE_JOBS)).succeeds(5 * TIMEOUT).await;
         wait_for("started", STAGE_JOBS + THREADS).await;
         churning.wait_moves(1).await;
-        let (clients, local) =
-            (text(&mut redis.client(1).await, "CLIENT LIST").await, format!("laddr={} ", redis.address(victim)));
+        let clients = text(&mut redis.client(1).await, "CLIENT LIST").await;
+        let local = format!("laddr={} ", redis.address(victim));
         assert!(clients.lines().any(|line| line.contains(&local) && line.contains("cmd=brpop")), "{clients}");
         cluster.lead_all(NodeId(victim)).await.unwrap();
         cluster.node(NodeId(victim)).kill().unwrap();
@@ -64,7 +65,8 @@ fn sidekiq_loses_no_job_when_its_own_node_dies_as_root() {
 #[tokio::test(flavor = "multi_thread")]
 async fn ioredis_with_the_options_of_the_manual_leaves_a_node_that_hangs() {
     let redis = Redis::start(Cluster::builder().data_groups(1)).await;
-    let (dir, victim) = (redis.cluster.dir(), agreed(&redis, &[1, 2, 3]).await);
+    let dir = redis.cluster.dir();
+    let victim = agreed(&redis, &[1, 2, 3]).await;
     let mut node = program("bullmq");
     node.arg(script("redis/sentinel_ioredis.cjs")).args([0, 1, 2].map(|at| port(&redis, (victim - 1 + at) % 3 + 1)));
     let mut client = Process::start(node, dir.join("ioredis.log"));

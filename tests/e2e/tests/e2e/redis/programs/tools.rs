@@ -11,7 +11,8 @@ use crate::redis::{Redis, head_key};
 /// Returns the output of a command line, which must succeed without a warning.
 async fn run(redis: &Redis, line: &str, input: &str) -> String {
     let (id, arguments) = line.split_once(' ').unwrap();
-    let (mut tool, path) = (tokio::process::Command::from(program(id)), redis.cluster.dir().join("input"));
+    let mut tool = tokio::process::Command::from(program(id));
+    let path = redis.cluster.dir().join("input");
     std::fs::write(&path, input).unwrap();
     tool.args(["-u", &format!("redis://{}", redis.address(1))]).stdin(File::open(path).unwrap()).kill_on_drop(true);
     if let Some(dir) = redis.cluster.certs_dir() {

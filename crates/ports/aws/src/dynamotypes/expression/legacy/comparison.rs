@@ -53,7 +53,8 @@ impl Comparison<'_> {
 }
 
 fn node(operator: &str, path: &Path, values: &[Arc<Value>]) -> Result<Node> {
-    let (subject, constant) = (Operand::Path(path.clone()), |value: &Arc<Value>| Operand::Constant(value.clone()));
+    let subject = Operand::Path(path.clone());
+    let constant = |value: &Arc<Value>| Operand::Constant(value.clone());
     let test = |operator, value| Node::test(operator, subject.clone(), constant(value));
     Ok(match (operator, values) {
         ("EQ", [value]) => test(Operator::Equal, value),

@@ -24,7 +24,8 @@ impl Input {
         text: &'a str,
         translate: impl Fn(M, &Path, &mut Self) -> Result<T>,
     ) -> Result<BTreeMap<Path, T>> {
-        let (mut input, mut all) = (Self { spare_bytes: json::MAX_VALUES_BYTES }, BTreeMap::new());
+        let mut input = Self { spare_bytes: json::MAX_VALUES_BYTES };
+        let mut all = BTreeMap::new();
         for_each(text, false, &mut |name, member| {
             input.spend(name.len())?;
             let path = path(name)?;
@@ -65,7 +66,8 @@ fn malformed(error: serde_json::Error) -> Error {
 type Each<'a, 'f> = &'f mut dyn FnMut(&str, &'a RawValue) -> Result<()>;
 
 fn for_each<'a>(text: &'a str, is_list: bool, each: Each<'a, '_>) -> Result<()> {
-    let (mut input, mut members) = (serde_json::Deserializer::from_str(text), Members { each, is_list, error: None });
+    let mut input = serde_json::Deserializer::from_str(text);
+    let mut members = Members { each, is_list, error: None };
     let read = if is_list { input.deserialize_seq(&mut members) } else { input.deserialize_map(&mut members) };
     read.and_then(|()| input.end()).map_err(|error| members.error.unwrap_or_else(|| malformed(error)))
 }

@@ -137,7 +137,8 @@ fn follows_operand(token: &str) -> bool {
 fn check_type_name(operand: &Operand) -> Result<()> {
     match operand.constant() {
         Some(Value::S(name)) if !TYPE_NAMES.contains(&name.as_str()) => {
-            let (name, valid) = (excerpt(name), TYPE_NAMES.join(","));
+            let name = excerpt(name);
+            let valid = TYPE_NAMES.join(",");
             Err(invalid(format!("Invalid attribute type name found; type: {name}, valid types: {{{valid}}}")))
         }
         _ => Ok(()),

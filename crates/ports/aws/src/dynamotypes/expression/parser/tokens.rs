@@ -15,7 +15,8 @@ pub(super) struct Tokens<'a> {
 
 impl<'a> Tokens<'a> {
     pub fn new(text: &'a str) -> Self {
-        let (mut spans, mut start) = (Vec::new(), 0);
+        let mut spans = Vec::new();
+        let mut start = 0;
         while let Some(first) = text[start..].chars().next() {
             let length = match &text.as_bytes()[start..] {
                 [b'<', b'=' | b'>', ..] | [b'>', b'=', ..] => 2,
@@ -29,7 +30,8 @@ impl<'a> Tokens<'a> {
             }
             start += length;
         }
-        let (mut closers, mut open) = (vec![None; spans.len()], Vec::new());
+        let mut closers = vec![None; spans.len()];
+        let mut open = Vec::new();
         for (position, span) in spans.iter().enumerate() {
             let token = &text[span.clone()];
             if token == "(" {

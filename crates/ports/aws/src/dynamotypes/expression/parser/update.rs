@@ -10,7 +10,8 @@ use crate::dynamotypes::expression::update::{Action, Update};
 impl Parser<'_> {
     pub fn update(mut self) -> Result<Update> {
         self.in_update = true;
-        let (mut sections, mut actions) = (Vec::new(), Vec::new());
+        let mut sections = Vec::new();
+        let mut actions = Vec::new();
         while actions.is_empty() || !self.tokens.at_end() {
             let section = self.tokens.peek().to_ascii_uppercase();
             if !["SET", "REMOVE", "ADD", "DELETE"].contains(&section.as_str()) {

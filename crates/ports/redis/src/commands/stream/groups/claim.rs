@@ -33,7 +33,8 @@ struct Claim {
 
 impl Claim {
     fn parse(args: &mut Args<'_>, command: &str, now_ms: i64) -> Result<Self> {
-        let (consumer, min_idle_ms) = (args.next()?.clone(), integer(args, "min-idle-time", command)?);
+        let consumer = args.next()?.clone();
+        let min_idle_ms = integer(args, "min-idle-time", command)?;
         Ok(Self { consumer, min_idle_ms, at_ms: now_ms, ..Self::default() })
     }
 
@@ -48,7 +49,8 @@ impl Claim {
     }
 
     async fn take(&mut self, db: &mut Db<'_>, stream: &Stream, pending: &mut Pending, ids: &[Id]) -> Result<()> {
-        let (savepoint, before) = (db.txn.savepoint(), self.claimed.len());
+        let savepoint = db.txn.savepoint();
+        let before = self.claimed.len();
         // An id may be given twice.
         let mut deliveries: BTreeMap<_, _> = ids.iter().zip(pending.get_many(db, ids).await?).collect();
         for (id, value) in ids.iter().zip(stream.values(db, ids).await?) {
@@ -72,13 +74,15 @@ impl Claim {
 }
 
 pub(crate) async fn xclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (key, now_ms) = (args.next()?, db.now_ms());
+    let key = args.next()?;
+    let now_ms = db.now_ms();
     let (stream, mut group) = open(db, key, args.next()?, "").await?;
     let mut claim = Claim::parse(&mut args, "XCLAIM", now_ms)?;
     let ids: Vec<_> = args.iter().map_while(|id| Id::parse(id).ok()).collect();
     args.take(ids.len())?;
     while let Ok(option) = args.next().map(|option| quoted(option)) {
-        let (name, has_value) = (option.to_ascii_uppercase(), !args.is_empty());
+        let name = option.to_ascii_uppercase();
+        let has_value = !args.is_empty();
         let mut value = || integer(&mut args, &format!("{name} option"), "XCLAIM");
         match (name.as_str(), has_value) {
             ("FORCE", _) => claim.is_forced = true,
@@ -102,9 +106,12 @@ pub(crate) async fn xclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply>
 }
 
 pub(crate) async fn xautoclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (key, name, now_ms) = (args.next()?, args.next()?, db.now_ms());
+    let key = args.next()?;
+    let name = args.next()?;
+    let now_ms = db.now_ms();
     let mut claim = Claim::parse(&mut args, "XAUTOCLAIM", now_ms)?;
-    let (span, mut count) = (Id::parse_bound(args.next()?, false)?.through(Id::MAX), DEFAULT_COUNT);
+    let span = Id::parse_bound(args.next()?, false)?.through(Id::MAX);
+    let mut count = DEFAULT_COUNT;
     while let Some(option) = args.word() {
         match option.as_str() {
             "count" => count = args.at_least(1, INVALID_COUNT)?,
@@ -121,7 +128,8 @@ pub(crate) async fn xautoclaim(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Re
     let first = if listed.is_empty() { None } else { stream.edge(db, false).await? };
     // Workers call this often, so the entries that are neither idle nor possibly deleted are not read.
     let may_be_deleted = |id: Id| id <= stream.max_deleted || first.is_none_or(|first| id < first);
-    let (mut examined, end) = (0, listed.len().min(ATTEMPTS * count));
+    let mut examined = 0;
+    let end = listed.len().min(ATTEMPTS * count);
     while let wanted @ 1.. = CHUNK_ENTRIES.min(count - claim.claimed.len() - claim.deleted.len())
         && examined < end
     {

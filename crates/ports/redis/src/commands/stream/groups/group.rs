@@ -54,7 +54,8 @@ impl Group {
 
     /// Creates a group. The caller saves both the group and the stream.
     pub async fn create(db: &mut Db<'_>, stream: &mut Stream, name: &Bytes) -> Result<Self> {
-        let (Directory(mut names), number) = (Directory::open(db, &mut stream.map).await?, new_number());
+        let Directory(mut names) = Directory::open(db, &mut stream.map).await?;
+        let number = new_number();
         names.insert(db, name.clone(), number.to_be_bytes().to_vec().into()).await?;
         names.save(db).await?;
         let mut map = stream.map.nested(db, number, GROUP).await?;
@@ -92,7 +93,8 @@ pub(crate) async fn copy_groups(db: &mut Db<'_>, from: &mut Map, to: &mut Map) -
         return Ok(());
     }
     for (_, number) in directory.list(db).await? {
-        let (mut group, mut copy) = (Group::open(db, from, number).await?, to.nested(db, number, GROUP).await?);
+        let mut group = Group::open(db, from, number).await?;
+        let mut copy = to.nested(db, number, GROUP).await?;
         group.map.copy_to(db, &mut copy).await?;
         let mut numbers = vec![BY_ID, BY_TIME];
         numbers.extend(group.consumers(db).await?.iter().filter(|(_, one)| one.pending > 0).map(|(_, one)| one.number));

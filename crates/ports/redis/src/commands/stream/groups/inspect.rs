@@ -9,15 +9,20 @@ use crate::rows::Span;
 use crate::{Args, Db, Error, Reply, Result};
 
 pub(crate) async fn xpending(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (key, name, now_ms) = (args.next()?, args.next()?, db.now_ms());
+    let key = args.next()?;
+    let name = args.next()?;
+    let now_ms = db.now_ms();
     match args.len() {
         0 => return summary(db, key, name).await,
         3..=6 => {}
         _ => return Err(Error::SYNTAX),
     }
     let min_idle_ms = if args.flag("idle") { args.integer()? } else { 0 };
-    let (start, end, count) = (args.next()?, args.next()?, args.integer()?.try_into().unwrap_or(0));
-    let (span, consumer) = (Id::parse_bound(start, false)?.through(Id::parse_bound(end, true)?), args.next().ok());
+    let start = args.next()?;
+    let end = args.next()?;
+    let count = args.integer()?.try_into().unwrap_or(0);
+    let span = Id::parse_bound(start, false)?.through(Id::parse_bound(end, true)?);
+    let consumer = args.next().ok();
     let (_, group) = open(db, key, name, "").await?;
     let mut pending = Pending::open(db, group).await?;
     let found = match min_idle_ms {
@@ -32,8 +37,10 @@ async fn summary(db: &mut Db<'_>, key: &Bytes, name: &[u8]) -> Result<Reply> {
     if group.pending == 0 {
         return Ok(Reply::array([Reply::Integer(0), Reply::Null, Reply::Null, Reply::NullArray]));
     }
-    let (consumers, pending) = (group.consumers(db).await?, Pending::open(db, group).await?);
-    let (first, last) = (pending.edge(db, false).await?, pending.edge(db, true).await?);
+    let consumers = group.consumers(db).await?;
+    let pending = Pending::open(db, group).await?;
+    let first = pending.edge(db, false).await?;
+    let last = pending.edge(db, true).await?;
     let busy = consumers.into_iter().filter(|(_, consumer)| consumer.pending > 0);
     let counts = busy.map(|(name, consumer)| Reply::array([name, consumer.pending.to_string().into()]));
     Ok(Reply::array([pending.group.pending.into(), first.into(), last.into(), Reply::array(counts)]))
@@ -55,7 +62,8 @@ pub(in crate::commands::stream) async fn describe_groups(
     stream: &mut Stream,
     full_count: Option<usize>,
 ) -> Result<Reply> {
-    let (counts, mut groups) = (Counts::of(db, stream).await?, Vec::new());
+    let counts = Counts::of(db, stream).await?;
+    let mut groups = Vec::new();
     for (name, number) in Directory::open(db, &mut stream.map).await?.list(db).await? {
         let group = Group::open(db, &mut stream.map, number).await?;
         let mut parts = vec![("name", name.into())];
@@ -73,7 +81,8 @@ pub(in crate::commands::stream) async fn describe_groups(
 }
 
 async fn details(db: &mut Db<'_>, group: Group, count: usize) -> Result<[(&'static str, Reply); 3]> {
-    let (mut pending, mut consumers) = (Pending::open(db, group).await?, Vec::new());
+    let mut pending = Pending::open(db, group).await?;
+    let mut consumers = Vec::new();
     for (name, consumer) in pending.group.consumers(db).await? {
         let own = pending.list(db, Some(&name), &Span::all(), count).await?;
         consumers.push(fields([

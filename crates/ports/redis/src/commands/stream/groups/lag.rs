@@ -45,7 +45,8 @@ pub(super) async fn advance(db: &mut Db<'_>, stream: &Stream, group: &mut Group,
     let counts = if needs_counts { Some(Counts::of(db, stream).await?) } else { None };
     for id in ids {
         let counted = group.read.map(|read| read + 1);
-        (group.last, group.read) = (*id, counts.as_ref().map_or(counted, |counts| counts.position(*id, counted)));
+        group.last = *id;
+        group.read = counts.as_ref().map_or(counted, |counts| counts.position(*id, counted));
     }
     Ok(())
 }

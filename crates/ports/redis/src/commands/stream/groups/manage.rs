@@ -56,8 +56,11 @@ async fn find(db: &mut Db<'_>, key: &Bytes, name: &[u8], may_create: bool) -> Re
 
 /// Sets the last delivered id of a new or an existing group.
 async fn position(db: &mut Db<'_>, mut args: Args<'_>, subcommand: &str, is_new: bool) -> Result<Reply> {
-    let (key, name, id) = (args.next()?, args.next()?, args.next()?);
-    let (mut may_create, mut read) = (false, None);
+    let key = args.next()?;
+    let name = args.next()?;
+    let id = args.next()?;
+    let mut may_create = false;
+    let mut read = None;
     while let Some(option) = args.word() {
         match option.as_str() {
             "mkstream" if is_new => may_create = true,

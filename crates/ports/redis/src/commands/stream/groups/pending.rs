@@ -29,7 +29,8 @@ pub(super) struct Pending {
 
 impl Pending {
     pub async fn open(db: &mut Db<'_>, mut group: Group) -> Result<Self> {
-        let (by_id, by_time) = (group.map.nested(db, BY_ID, INDEX).await?, group.map.nested(db, BY_TIME, INDEX).await?);
+        let by_id = group.map.nested(db, BY_ID, INDEX).await?;
+        let by_time = group.map.nested(db, BY_TIME, INDEX).await?;
         if [by_id.len(), by_time.len()] != [group.pending; 2] {
             return Err(damaged());
         }

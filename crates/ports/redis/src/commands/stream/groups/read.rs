@@ -91,7 +91,8 @@ async fn read_again(
     after: Id,
     count: Option<usize>,
 ) -> Result<Vec<Reply>> {
-    let (mut pending, mut entries) = (Pending::open(db, group).await?, Vec::new());
+    let mut pending = Pending::open(db, group).await?;
+    let mut entries = Vec::new();
     let own = pending.list(db, Some(consumer), &after.after(), count.unwrap_or(usize::MAX)).await?;
     let ids: Vec<_> = own.iter().map(|(id, _)| *id).collect();
     for ((id, old), value) in own.into_iter().zip(stream.values(db, &ids).await?) {

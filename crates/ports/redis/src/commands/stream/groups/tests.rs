@@ -9,7 +9,8 @@ use crate::testing::{empty_db, run};
 
 #[tokio::test]
 async fn every_listing_matches_a_model_through_claims_acknowledgements_and_renames() {
-    let (db, rng) = (&mut empty_db(), &mut SmallRng::seed_from_u64(1));
+    let db = &mut empty_db();
+    let rng = &mut SmallRng::seed_from_u64(1);
     for id in 1..=2000 {
         run(db, &format!("XADD s {id} f v")).await;
     }

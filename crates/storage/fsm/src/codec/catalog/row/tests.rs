@@ -98,7 +98,8 @@ fn golden_bytes_of_every_row() {
 #[test]
 fn a_misplaced_or_malformed_row_is_corruption() {
     let group = CatalogRow::Group(GroupDescriptor::new(GroupId(1), &BTreeSet::from([NodeId(2), NodeId(3)])));
-    let (key, bytes) = (encode_key(&group.key()), encode(&group));
+    let key = encode_key(&group.key());
+    let bytes = encode(&group);
     let refuse = |key: &[u8], bytes: &[u8]| {
         let error = decode(key, Bytes::copy_from_slice(bytes)).unwrap_err();
         std::assert_matches!(error, ApplyError::Corrupt { what: "catalog row", .. });
@@ -140,9 +141,13 @@ proptest! {
 fn keyspace_rows_have_golden_bytes() {
     use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState, Registry};
     let mut registry = Registry::default();
-    (registry.version, registry.last_id, registry.bootstrap_pending) = (CatalogVersion(5), 2, true);
+    registry.version = CatalogVersion(5);
+    registry.last_id = 2;
+    registry.bootstrap_pending = true;
     let mut record = KeyspaceRecord::new(Keyspace::new(2, "a".to_owned(), Some("p".into()), KeyspaceState::Paused));
-    (record.options.max_bytes_per_second, record.holds_gc, record.rows) = (9, true, 7);
+    record.options.max_bytes_per_second = 9;
+    record.holds_gc = true;
+    record.rows = 7;
     assert_row(CatalogRow::Registry(Arc::new(registry)), &[80], &[130, 5, 8, 8, 5, 32, 2, 56, 1, 66, 0]);
     let value = [138, 5, 23, 10, 10, 8, 2, 18, 1, 97, 26, 1, 112, 32, 3, 16, 232, 7, 24, 9, 32, 1, 64, 7, 82, 0];
     assert_row(CatalogRow::Keyspace(Arc::new(record)), &[81, 0, 0, 0, 0, 0, 0, 0, 2], &value);

@@ -58,14 +58,16 @@ fn list_at(version: i64) -> String {
 
 async fn serve_through_faults(etcd: Etcd, watch_cache: &str) {
     let server = ApiServer::on_drover(&etcd, &[watch_cache, "--event-ttl=3s", "--etcd-compaction-interval=0"]).await;
-    let (mut workload, start) = (Workload::default(), version(&server.get(MAPS).await));
+    let mut workload = Workload::default();
+    let start = version(&server.get(MAPS).await);
     workload.round(&server).await;
     let early = server.get(MAPS).await;
     let moving = pb::RangeRequest { range_end: SPLITS[1].into(), revision: version(&early), ..range(SPLITS[0]) };
     assert_eq!(etcd.client(1).call(moving.clone()).await.unwrap().count, 1, "the ranges that move hold objects");
 
     let churn = etcd.churn().await.start(&SPLITS);
-    let (rounds, is_done) = (Cell::new(0), Cell::new(false));
+    let rounds = Cell::new(0);
+    let is_done = Cell::new(false);
     let faults = async {
         inject_faults(&etcd.cluster, &server, &churn, &rounds).await;
         is_done.set(true);
@@ -121,9 +123,12 @@ async fn objects(server: &ApiServer) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn the_api_server_keeps_its_objects_through_an_import_and_an_export() {
-    let (source, etcd) = (ReferenceEtcd::start(&[]).await.unwrap(), Etcd::single().await);
-    let (url, dir) = (format!("http://{}", source.address()), etcd.cluster.dir());
-    let (server, mut workload) = (ApiServer::start(dir, &url, &[]).await, Workload::default());
+    let source = ReferenceEtcd::start(&[]).await.unwrap();
+    let etcd = Etcd::single().await;
+    let url = format!("http://{}", source.address());
+    let dir = etcd.cluster.dir();
+    let server = ApiServer::start(dir, &url, &[]).await;
+    let mut workload = Workload::default();
     workload.round(&server).await;
     wait_field(&server, "/api/v1/namespaces/default/services/kubernetes", "kind", json!("Service")).await;
 
@@ -137,7 +142,8 @@ async fn the_api_server_keeps_its_objects_through_an_import_and_an_export() {
         workload.round(&server).await;
     }
     workload.round(&server).await;
-    let (before, old) = (objects(&server).await, version(&server.get(MAPS).await));
+    let before = objects(&server).await;
+    let old = version(&server.get(MAPS).await);
     drop(server);
     std::fs::write(dir.join("stopped"), "").unwrap();
     import.succeeds(3 * TIMEOUT).await;
@@ -154,7 +160,8 @@ async fn the_api_server_keeps_its_objects_through_an_import_and_an_export() {
     workload.round(&server).await;
 
     let target = Target::prepare(&etcd, &[], "").await;
-    let (mut before, old) = (objects(&server).await, version(&server.get(MAPS).await));
+    let mut before = objects(&server).await;
+    let old = version(&server.get(MAPS).await);
     let stale = server.get(&format!("{MAPS}/a1")).await;
     drop(server);
     target.assert_export("", 0, "exported").await;
@@ -186,8 +193,10 @@ async fn a_running_api_server_sees_a_deleted_prefix_return() {
     // The watch cache serves this path.
     let cached = format!("{MAPS}/settings?resourceVersion=0");
     wait_field(&server, &cached, "data", map["data"].clone()).await;
-    let (old, to) = (server.get(&cached).await, etcd.native().await.now().await.unwrap());
-    let (key, range_end) = ("/registry/".into(), "/registry0".into());
+    let old = server.get(&cached).await;
+    let to = etcd.native().await.now().await.unwrap();
+    let key = "/registry/".into();
+    let range_end = "/registry0".into();
     etcd.client(1).call(pb::DeleteRangeRequest { key, range_end, prev_kv: false }).await.unwrap();
     wait_field(&server, &cached, "reason", json!("NotFound")).await;
 
@@ -226,7 +235,8 @@ async fn three_api_servers_start_together_on_100_secrets_of_900_kb() {
 #[tokio::test]
 #[ignore = "deep tier"]
 async fn a_control_plane_follows_the_manual_and_outlasts_a_move_and_a_kill_as_root() {
-    let (dir, mut confine) = (tempfile::tempdir().unwrap(), wrapper(script("confine.sh"), "kubeadm"));
+    let dir = tempfile::tempdir().unwrap();
+    let mut confine = wrapper(script("confine.sh"), "kubeadm");
     confine.arg(script("kubeadm.sh")).arg(drover_binary().unwrap());
     Process::start(confine, dir.path().join("output")).succeeds(Duration::from_mins(18)).await;
 }

@@ -56,7 +56,8 @@ impl ApiServer {
         let mut server = program("kube-apiserver");
         server.args(FLAGS.split_whitespace()).args(flags);
         server.args([format!("--etcd-servers={etcd_urls}"), format!("--secure-port={}", port.number())]);
-        let (mut process, dialer) = (Process::start(server, certs.dir().join("log")), certs.dialer(Some("root")));
+        let mut process = Process::start(server, certs.dir().join("log"));
+        let dialer = certs.dialer(Some("root"));
         let ready = wait_until("kube-apiserver to be ready", 3 * TIMEOUT, async || {
             tokio::time::sleep(BACKOFF).await;
             process.assert_running();
@@ -74,14 +75,16 @@ impl ApiServer {
 
     /// Sends a request again while the server or its storage is unavailable, as a controller does.
     pub async fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Reply {
-        let (mut was_retried, writes) = (false, usize::from(method != "GET"));
+        let mut was_retried = false;
+        let writes = usize::from(method != "GET");
         let attempt = async || {
             let request = Request::builder().method(method).uri(path).header("content-type", "application/json");
             let request = request.body(body.map(Value::to_string).unwrap_or_default()).unwrap();
             self.writes_in_flight.update(|count| count + writes);
             let response = http_request(&self.dialer, &self.port.address(), request).await.unwrap();
             self.writes_in_flight.update(|count| count - writes);
-            let (status, text) = (response.status().as_u16(), response.into_body());
+            let status = response.status().as_u16();
+            let text = response.into_body();
             let is_outage =
                 ["code = Unavailable", "request timed out", "no leader"].iter().any(|part| text.contains(part));
             if matches!(status, 429 | 503 | 504) || (status == 500 && is_outage) {

@@ -18,7 +18,8 @@ const SCHEMA: &str = "0b9e1c52-6d1f-4a7e-9c3b-2f8a5d7e4c10";
 
 async fn run_tenant() {
     let etcd = Etcd::start(Cluster::builder().nodes(1).data_groups(1).with_tls()).await;
-    let (kamaji, tenant) = (etcd.client(1), dial(&etcd.cluster.certs().dialer(Some(USER)), &etcd.address(1)));
+    let kamaji = etcd.client(1);
+    let tenant = dial(&etcd.cluster.certs().dialer(Some(USER)), &etcd.address(1));
     let [key, range_end] = ['/', '0'].map(|last| bytes::Bytes::from(format!("/{SCHEMA}{last}")));
     let get_user = || kamaji.call(pb::AuthUserGetRequest { name: USER.into() });
     let assert_no_tenant = async || {
@@ -29,7 +30,8 @@ async fn run_tenant() {
     };
 
     assert_no_tenant().await;
-    let (name, options) = (USER.into(), Some(pb::UserAddOptions { no_password: true }));
+    let name = USER.into();
+    let options = Some(pb::UserAddOptions { no_password: true });
     kamaji
         .call(pb::AuthUserAddRequest { name, password: "unused".into(), options, ..Default::default() })
         .await
@@ -43,7 +45,8 @@ async fn run_tenant() {
 
     let server =
         ApiServer::on_drover(&etcd, &[&format!("--etcd-prefix=/{SCHEMA}"), "--etcd-compaction-interval=0"]).await;
-    let (mut workload, start) = (Workload::default(), version(&server.get(MAPS).await));
+    let mut workload = Workload::default();
+    let start = version(&server.get(MAPS).await);
     let work = async {
         workload.round(&server).await;
         workload.finish(&server).await

@@ -81,7 +81,8 @@ impl Workload {
     pub async fn contend(&mut self, server: &ApiServer, name: &str) {
         let path = format!("{MAPS}/{name}");
         let append = async |letter: char| {
-            let (mut object, mut conflicts) = (self.objects[name].clone(), 0);
+            let mut object = self.objects[name].clone();
+            let mut conflicts = 0;
             while !text(&object).contains(letter) {
                 object["data"]["text"] = format!("{}{letter}", text(&object)).into();
                 let reply = server.send("PUT", &path, Some(&object)).await;
@@ -108,7 +109,8 @@ impl Workload {
         let content = |object: &Value| (object["metadata"].clone(), object["data"].clone());
         let expected: Vec<_> = self.objects.values().map(content).collect();
         let path = format!("{MAPS}?limit={}", expected.len() / 3);
-        let (mut page, mut listed) = (server.get(&path).await, Vec::new());
+        let mut page = server.get(&path).await;
+        let mut listed = Vec::new();
         assert_eq!(page["metadata"]["remainingItemCount"], expected.len() - expected.len() / 3);
         for name in names {
             let reply = server.send("DELETE", &format!("{MAPS}/{name}"), None).await;
@@ -134,7 +136,8 @@ pub async fn watch(server: &ApiServer, mut after: i64) -> Changes {
         let mut lines = BufReader::new(kubectl.stdout.take().unwrap()).lines();
         while let Some(line) = lines.next_line().await.unwrap() {
             let event: Value = serde_json::from_str(&line).unwrap();
-            let (kind, object) = (event["type"].as_str().unwrap(), &event["object"]);
+            let kind = event["type"].as_str().unwrap();
+            let object = &event["object"];
             if kind == "ERROR" && line.contains("no leader") {
                 break;
             }

@@ -52,7 +52,8 @@ fn rq() -> Command {
 async fn run_with_faults(library: Library, nodes: &[u64], splits: [&str; 2]) -> usize {
     let jobs = if size::is_full() { 100_000 } else { 2_000 };
     let redis = Redis::start(Cluster::builder().data_groups(2)).await;
-    let (cluster, splits) = (&redis.cluster, splits.map(head_key));
+    let cluster = &redis.cluster;
+    let splits = splits.map(head_key);
     let mut backlog = Backlog::new(&redis, nodes, library, jobs).await.start().await;
     let began = Instant::now();
 

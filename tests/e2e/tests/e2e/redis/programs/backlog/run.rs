@@ -52,7 +52,8 @@ impl Backlog {
         let padding = Alphanumeric.sample_string(&mut rand::rng(), LARGEST_BYTES);
         let bytes = |number: usize| *[LARGEST_BYTES, 5_000].get(number % 1000).unwrap_or(&200);
         let texts = (0..jobs).map(|number| format!("{} {number}", &padding[..bytes(number)])).collect();
-        let (dir, port) = (redis.cluster.dir().join("jobs"), balancer::start(redis, 0, nodes).await);
+        let dir = redis.cluster.dir().join("jobs");
+        let port = balancer::start(redis, 0, nodes).await;
         fs::create_dir_all(dir.join("failing")).unwrap();
         let failing = (0..jobs).filter(|number| number % 100 < 2).map(|number| format!("failing/{number}"));
         for name in failing.chain(["count", "limit"].map(String::from)) {
@@ -93,8 +94,8 @@ impl Backlog {
         self.workers.clear();
 
         let done = fs::read_to_string(self.dir.join("done")).unwrap();
-        let (ran, texts): (BTreeSet<_>, BTreeSet<_>) =
-            (done.lines().collect(), self.texts.iter().map(String::as_str).collect());
+        let ran: BTreeSet<_> = done.lines().collect();
+        let texts: BTreeSet<_> = self.texts.iter().map(String::as_str).collect();
         let numbers: Vec<_> = ran.symmetric_difference(&texts).flat_map(|text| text.rsplit(' ').next()).collect();
         assert!(numbers.is_empty(), "these jobs were lost or changed: {numbers:?}");
         assert_eq!(fs::read_dir(self.dir.join("failing")).unwrap().count(), 0, "some jobs never failed");
