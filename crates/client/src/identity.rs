@@ -2,7 +2,7 @@
 
 use drover_types::{ClusterId, Error, HistoryId, Interval, Timestamp};
 use drover_wire::proto::v1::{self, GetNodeStatusRequest, TxnBeginRequest};
-use drover_wire::{Ancestor, ClusterHistory, decode_history, encode_ancestors, encode_key_range};
+use drover_wire::{Ancestor, ClusterHistory, decode_cluster_history, encode_ancestors, encode_key_range};
 use tonic::{Code, Response, Status};
 
 use crate::drive::malformed;
@@ -27,7 +27,7 @@ impl Client {
     /// Always definite.
     pub async fn history(&self) -> Result<ClusterHistory, Error> {
         let call = self.read_any_node(|node, timeout_ms| async move { history_of(&node, timeout_ms).await });
-        decode_history(call.await?).map_err(|_| malformed(Class::Read, "an invalid history"))
+        decode_cluster_history(call.await?).map_err(|_| malformed(Class::Read, "an invalid history"))
     }
 
     /// The history id of a pinned client's cluster. The cluster id stands for it below cluster version 0.8.

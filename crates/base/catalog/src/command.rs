@@ -10,9 +10,9 @@ use drover_types::{
 
 use crate::access::AccessCommand;
 use crate::feed::FeedCommand;
-use crate::history::HistoryCommand;
 use crate::job::{JobEvent, JobOptions, MAX_FAILURE_REASON_BYTES};
 use crate::keyspace::KeyspaceCommand;
+use crate::lineage::LineageCommand;
 use crate::node_entry::{check_addresses, check_capabilities};
 use crate::standby::StandbyCommand;
 use crate::{
@@ -182,8 +182,8 @@ pub enum CatalogCommandKind {
     Audit(Audit),
     /// Changes the state of a standby.
     Standby(StandbyCommand),
-    /// Changes the cluster's history.
-    History(HistoryCommand),
+    /// Changes the cluster's lineage.
+    Lineage(LineageCommand),
     /// Replaces [`crate::Policy::leader_zones`].
     LeaderZones(Vec<String>),
     /// Stops all writes, or resumes them.
@@ -307,7 +307,7 @@ impl CatalogCommandKind {
             Self::Access(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
             Self::Hold(command) => command.check(),
             Self::Standby(command) => command.check(),
-            Self::History(command) => command.check(),
+            Self::Lineage(command) => command.check(),
             Self::LeaderZones(zones) => crate::policy::check_leader_zones(zones),
             Self::Keyspace(command) => command.check().map_err(|why| CatalogRefusal::BadCommand { why }),
             Self::SplitRange { .. }
@@ -337,7 +337,7 @@ impl CatalogCommandKind {
     /// its replicas would apply a command that later ones refuse.
     pub fn carries_follower(&self) -> bool {
         match self {
-            Self::Audit(_) | Self::Standby(_) | Self::History(_) | Self::LeaderZones(_) | Self::StopWrites(_) => false,
+            Self::Audit(_) | Self::Standby(_) | Self::Lineage(_) | Self::LeaderZones(_) | Self::StopWrites(_) => false,
             Self::Hold(command) => command.keyspaces().is_empty(),
             _ => true,
         }
@@ -352,7 +352,7 @@ impl CatalogCommandKind {
             }
             Self::Hold(HoldCommand::Feed(FeedCommand::Update(_) | FeedCommand::Inherit(_))) => false,
             Self::Keyspace(command) => !command.is_internal(),
-            Self::History(command) => matches!(command, HistoryCommand::Descend { .. }),
+            Self::Lineage(command) => matches!(command, LineageCommand::Descend { .. }),
             _ => true,
         }
     }
@@ -378,7 +378,7 @@ impl CatalogCommandKind {
             Self::Placement(PlacementCommand::SetPolicy { setting, value }) if setting.is_derived_by(*value) => {
                 Some(features::FEW_GROUPS)
             }
-            Self::History(_) => Some(features::HISTORY_IDS),
+            Self::Lineage(_) => Some(features::HISTORY_IDS),
             Self::Standby(command) => Some(command.since()),
             Self::StopWrites(_) => Some(features::STOP_WRITES),
             Self::Keyspace(KeyspaceCommand::If { .. }) => Some(features::KEYSPACE_EXPECTATIONS),

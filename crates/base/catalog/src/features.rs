@@ -11,11 +11,11 @@ pub const BASELINE: Version = Version::new(0, 7);
 
 const V0_8: Version = Version::new(0, 8);
 
-/// The cluster has a [history id](crate::history), and records restores and promotions. Clients can follow a promotion.
+/// The cluster has a [history id](crate::lineage), and records restores and promotions. Clients can follow a promotion.
 pub const HISTORY_IDS: Version = V0_8;
 /// Keyspace ids continue from a random number, so that no other cluster has the same ones.
 pub const RANDOM_KEYSPACE_IDS: Version = Version::new(0, 9);
-/// A [break](crate::history::Break::readable_until) can leave older snapshots readable.
+/// A [break](crate::lineage::Break::readable_until) can leave older snapshots readable.
 pub const BOUNDED_BREAKS: Version = Version::new(0, 9);
 /// The record of a repository's last backup has a [scope](crate::LastBackup::scope).
 pub const BACKUP_SCOPES: Version = V0_8;

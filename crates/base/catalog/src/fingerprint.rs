@@ -14,9 +14,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::access::{AccessCommand, Edit};
 use crate::feed::{FeedCommand, FeedName};
-use crate::history::HistoryCommand;
 use crate::job::{HandoverTerms, JobEvent};
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
+use crate::lineage::LineageCommand;
 use crate::{
     Bootstrap, CatalogCommand, CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Route, RouteState, Version,
 };
@@ -90,7 +90,7 @@ impl Canonical {
             }
             Kind::Placement(command) => self.tag(17).placement(command),
             Kind::Planned(planned) => self.tagged(18, [planned.term, planned.policy_revision]).kind(&planned.kind),
-            Kind::History(HistoryCommand::Descend { ancestors, ranges, .. }) => {
+            Kind::Lineage(LineageCommand::Descend { ancestors, ranges, .. }) => {
                 self.tagged(110, [ancestors.len() as u64]);
                 self.each(ancestors, |out, one| out.named([one.until.raw()], &one.cluster.to_string()));
                 self.each(ranges, |out, (name, keys)| out.text(name).interval(keys))
@@ -101,8 +101,8 @@ impl Canonical {
             // Their replies are not recorded.
             Kind::Audit(_)
             | Kind::Standby(_)
-            | Kind::History(
-                HistoryCommand::Identify(_) | HistoryCommand::DrawSecret(_) | HistoryCommand::Enforced { .. },
+            | Kind::Lineage(
+                LineageCommand::Identify(_) | LineageCommand::DrawSecret(_) | LineageCommand::Enforced { .. },
             ) => self.tag(90),
         }
     }

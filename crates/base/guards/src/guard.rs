@@ -291,7 +291,7 @@ guards! {
     /// H110: a replica would follow a leader that a restored node has elected, and cut or mix up acknowledged writes.
     ForkRefused:
         "drover-e2e::e2e" "forks::the_writes_of_a_lost_history_stay_until_they_are_exported_and_released";
-    /// H110: a leader that has purged its log would replace the writes of another history with a snapshot.
+    /// H110: a leader that has purged its log would replace the writes of another timeline with a snapshot.
     PurgedHistoryCompared:
         "drover-e2e::e2e" "forks::a_snapshot_does_not_replace_a_lost_history";
 

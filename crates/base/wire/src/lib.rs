@@ -50,7 +50,7 @@ pub use atomics::{decode_atomic_outcome, encode_atomic, encode_atomic_outcome};
 pub use base_checksum::{decode_base_checksum, encode_base_checksum};
 pub use catalog_refusal::catalog_refusal_to_error;
 pub use changes::{decode_changes_page, encode_changes_page, encode_changes_query};
-pub use drover_catalog::history::{Ancestor, ClusterHistory, Descent};
+pub use drover_catalog::lineage::{Ancestor, ClusterHistory, Descent};
 pub use error::{
     ERROR_DOMAIN, code_of, error_to_status, error_to_status_bytes, status_bytes_to_error, status_to_error,
 };
@@ -65,8 +65,8 @@ pub use keyspace_state::{
     encode_keyspaces,
 };
 pub use lineage::{
-    decode_descent, decode_history, decode_history_command, decode_lineage, encode_ancestors, encode_history,
-    encode_history_command, encode_lineage,
+    decode_cluster_history, decode_descent, decode_lineage, decode_lineage_command, encode_ancestors,
+    encode_cluster_history, encode_lineage, encode_lineage_command,
 };
 pub use operation::{decode_operation, encode_operation};
 pub use range::{WireError, decode_key_range, decode_range, encode_key_range, encode_range};

@@ -1,8 +1,8 @@
-//! Converts a cluster's history to and from its messages, which the catalog stores too.
+//! Converts a cluster's lineage to and from its messages, which the catalog stores too.
 
 use std::str::FromStr;
 
-use drover_catalog::history::{Ancestor, Break, ClusterHistory, Descent, HistoryCommand, Lineage};
+use drover_catalog::lineage::{Ancestor, Break, ClusterHistory, Descent, Lineage, LineageCommand};
 use drover_types::{CatalogVersion, Interval, KeyspaceId, Timestamp};
 
 use crate::proto::storage::v1 as pb;
@@ -10,8 +10,8 @@ use crate::proto::storage::v1::history_command::{Command, Descend, Enforced};
 use crate::proto::v1;
 use crate::{WireError, decode_key_range, encode_key_range, try_map};
 
-/// Encodes a history.
-pub fn encode_history(history: &ClusterHistory) -> v1::ClusterHistory {
+/// Encodes a lineage.
+pub fn encode_cluster_history(history: &ClusterHistory) -> v1::ClusterHistory {
     v1::ClusterHistory {
         cluster_id: history.cluster.to_string(),
         id: history.id.map(|id| id.to_string()),
@@ -19,11 +19,11 @@ pub fn encode_history(history: &ClusterHistory) -> v1::ClusterHistory {
     }
 }
 
-/// Decodes a history.
+/// Decodes a lineage.
 ///
 /// # Errors
 /// If an id is malformed, or this build does not know a kind of descent.
-pub fn decode_history(message: v1::ClusterHistory) -> Result<ClusterHistory, WireError> {
+pub fn decode_cluster_history(message: v1::ClusterHistory) -> Result<ClusterHistory, WireError> {
     let cluster = decode_id(message.cluster_id)?;
     let id = message.id.map(decode_id).transpose()?;
     Ok(ClusterHistory { cluster, id, ancestors: try_map(message.ancestors, decode_ancestor)? })
@@ -80,7 +80,7 @@ pub fn encode_lineage(lineage: &Lineage) -> Option<pb::Lineage> {
 /// Decodes what the catalog stores.
 ///
 /// # Errors
-/// As [`decode_history`], or if a range is invalid.
+/// As [`decode_cluster_history`], or if a range is invalid.
 pub fn decode_lineage(message: Option<pb::Lineage>) -> Result<Lineage, WireError> {
     let pb::Lineage { id, upgraded_at, ancestors, breaks, backup_secret } = message.unwrap_or_default();
     Ok(Lineage {
@@ -116,20 +116,20 @@ pub(crate) fn decode_break(message: pb::HistoryBreak) -> Result<Break, WireError
 }
 
 /// Encodes a command for the log.
-pub fn encode_history_command(command: &HistoryCommand) -> pb::HistoryCommand {
+pub fn encode_lineage_command(command: &LineageCommand) -> pb::HistoryCommand {
     let range = |(name, keys): &(String, Interval)| v1::RestoredRange {
         keyspace: name.clone(),
         range: Some(encode_key_range(keys)),
     };
     let command = match command {
-        HistoryCommand::Identify(id) => Command::Identify(id.to_string()),
-        HistoryCommand::DrawSecret(secret) => Command::DrawSecret(secret.to_vec().into()),
-        HistoryCommand::Descend { ancestors, ranges, follower } => Command::Descend(Descend {
+        LineageCommand::Identify(id) => Command::Identify(id.to_string()),
+        LineageCommand::DrawSecret(secret) => Command::DrawSecret(secret.to_vec().into()),
+        LineageCommand::Descend { ancestors, ranges, follower } => Command::Descend(Descend {
             ancestors: encode_ancestors(ancestors),
             ranges: ranges.iter().map(range).collect(),
             follower: *follower,
         }),
-        HistoryCommand::Enforced { version, at } => Command::Enforced(Enforced { version: version.0, at: at.raw() }),
+        LineageCommand::Enforced { version, at } => Command::Enforced(Enforced { version: version.0, at: at.raw() }),
     };
     pb::HistoryCommand { command: Some(command) }
 }
@@ -138,13 +138,13 @@ pub fn encode_history_command(command: &HistoryCommand) -> pb::HistoryCommand {
 ///
 /// # Errors
 /// As [`decode_lineage`], or if the command is missing.
-pub fn decode_history_command(message: pb::HistoryCommand) -> Result<HistoryCommand, WireError> {
+pub fn decode_lineage_command(message: pb::HistoryCommand) -> Result<LineageCommand, WireError> {
     match message.command.ok_or(WireError::Missing("command"))? {
-        Command::Identify(id) => decode_id(id).map(HistoryCommand::Identify),
-        Command::DrawSecret(secret) => decode_secret(&secret).map(HistoryCommand::DrawSecret),
+        Command::Identify(id) => decode_id(id).map(LineageCommand::Identify),
+        Command::DrawSecret(secret) => decode_secret(&secret).map(LineageCommand::DrawSecret),
         Command::Descend(Descend { ancestors, ranges, follower }) => decode_descent(ancestors, ranges, follower),
         Command::Enforced(Enforced { version, at }) => {
-            Ok(HistoryCommand::Enforced { version: CatalogVersion(version), at: Timestamp::from_raw(at) })
+            Ok(LineageCommand::Enforced { version: CatalogVersion(version), at: Timestamp::from_raw(at) })
         }
     }
 }
@@ -157,9 +157,9 @@ pub fn decode_descent(
     ancestors: Vec<v1::Ancestor>,
     ranges: Vec<v1::RestoredRange>,
     follower: Option<u64>,
-) -> Result<HistoryCommand, WireError> {
+) -> Result<LineageCommand, WireError> {
     let ranges = try_map(ranges, |it| decode_key_range(it.range).map(|keys| (it.keyspace, keys)))?;
-    Ok(HistoryCommand::Descend { ancestors: try_map(ancestors, decode_ancestor)?, ranges, follower })
+    Ok(LineageCommand::Descend { ancestors: try_map(ancestors, decode_ancestor)?, ranges, follower })
 }
 
 #[cfg(test)]

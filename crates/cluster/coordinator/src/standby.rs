@@ -133,7 +133,7 @@ pub(crate) fn check_present<T>(was_fenced: bool, now: &Keyspaces, answer: Result
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::history::Break;
+    use drover_catalog::lineage::Break;
     use drover_catalog::standby::Fence;
     use drover_types::CatalogVersion;
 

@@ -90,7 +90,7 @@ pub struct Group {
     pub(crate) vote_counts: Option<VoteCounts>,
     pub(crate) suspend: SuspendWatch,
     pub(crate) lease_check: Option<LeaseCheck>,
-    has_history: bool,
+    has_raft_state: bool,
     /// Term that this replica leads in, set after `leadership`.
     pub(crate) led: watch::Sender<Option<u64>>,
     /// Tracks leadership changes until it is dropped.
@@ -118,9 +118,9 @@ impl Group {
     async fn open_now(mut parts: GroupParts, sharing: Arc<Sharing>) -> Result<Arc<Self>, OpenError> {
         use openraft::storage::RaftLogStorage;
         let config = Arc::new(raft_config(parts.group, &parts.options)?);
-        let (has_history, has_lost_vote) = inspect_log(&mut parts.log).await.map_err(OpenError::Log)?;
+        let (has_raft_state, has_lost_vote) = inspect_log(&mut parts.log).await.map_err(OpenError::Log)?;
         let applied = parts.fsm.applied_log_id().borrow().map_or(0, |log_id| log_id.index);
-        if (has_lost_vote || (!has_history && applied > 0)) && guards::on(Guard::VotesNotLost) {
+        if (has_lost_vote || (!has_raft_state && applied > 0)) && guards::on(Guard::VotesNotLost) {
             return Err(OpenError::LogMissing { applied });
         }
         let incomplete = incomplete::find(&mut parts).await.map_err(OpenError::Log)?;
@@ -186,7 +186,7 @@ impl Group {
             vote_counts,
             suspend,
             lease_check,
-            has_history,
+            has_raft_state,
             led: watch::Sender::new(None),
             watch: Mutex::new(None),
             last_leader_message: Mutex::new(None),
@@ -199,10 +199,10 @@ impl Group {
     /// Starts participating in the group, and returns once the replica does.
     ///
     /// A restarted voter may have granted a lease. openraft honours it for `election_max_ms` from the moment that it
-    /// runs, so a replica with a history first waits for the rest of [`GroupOptions::silence_after_restart`]. The caller
+    /// runs, so a replica with Raft state first waits for the rest of [`GroupOptions::silence_after_restart`]. The caller
     /// must not deliver messages to the replica before this returns.
     pub async fn run(self: &Arc<Self>) {
-        if self.has_history && guards::on(Guard::SilentAfterRestart) {
+        if self.has_raft_state && guards::on(Guard::SilentAfterRestart) {
             let honoured = Duration::from_millis(self.options.election_max_ms);
             tokio::time::sleep(self.options.silence_after_restart() - honoured).await;
         }
@@ -249,8 +249,8 @@ impl Group {
     }
 
     /// Whether the replica had voted or logged anything before this start.
-    pub fn has_history(&self) -> bool {
-        self.has_history
+    pub fn has_raft_state(&self) -> bool {
+        self.has_raft_state
     }
 
     /// The group's id.

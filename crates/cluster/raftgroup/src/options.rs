@@ -102,7 +102,7 @@ pub struct GroupOptions {
 }
 
 impl GroupOptions {
-    /// How long a replica with a history helps to elect no other leader after it starts, because it may have granted a
+    /// How long a replica with Raft state helps to elect no other leader after it starts, because it may have granted a
     /// lease.
     pub fn silence_after_restart(&self) -> Duration {
         Duration::from_millis(self.election_max_ms.max(self.promised_ms).saturating_add(self.lease_margin_ms))

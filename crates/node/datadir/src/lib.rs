@@ -209,7 +209,7 @@ impl DataDir {
         self.identity.store
     }
 
-    /// Whether this process initialized the directory. If so, the node has no history and cannot have voted.
+    /// Whether this process initialized the directory. If so, the node has no Raft state and cannot have voted.
     pub fn created(&self) -> bool {
         self.created
     }

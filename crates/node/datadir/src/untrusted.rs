@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Only names carry meaning, so a bad disk cannot undo a mark by damaging its content. Replica numbers are never reused,
-//! so marks stay as the disk's history. Release 0.5 ignores this directory.
+//! so marks stay as a record of what the disk lost. Release 0.5 ignores this directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::history::ClusterHistory;
+use drover_catalog::lineage::ClusterHistory;
 use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, RequestId, Version};
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::{Answer, Coordinator, Hold};
@@ -59,7 +59,7 @@ pub struct Front {
     version: parking_lot::Mutex<Option<(Version, tokio::time::Instant)>>,
     peer_disks: parking_lot::RwLock<Option<PeerDisks>>,
     quota_usage: parking_lot::Mutex<BTreeMap<u32, u64>>,
-    history: parking_lot::RwLock<Option<Arc<ClusterHistory>>>,
+    lineage: parking_lot::RwLock<Option<Arc<ClusterHistory>>>,
 }
 
 /// The disks of the other nodes that are up, as `observer` last saw them.
@@ -82,7 +82,7 @@ impl Front {
             drained: CancellationToken::new(),
             version,
             quota_usage,
-            history: Default::default(),
+            lineage: Default::default(),
             peer_disks,
         })
     }
@@ -102,9 +102,9 @@ impl Front {
         Ok(version >= wanted)
     }
 
-    /// The cluster's history, as this node last read it.
-    pub fn history(&self) -> &parking_lot::RwLock<Option<Arc<ClusterHistory>>> {
-        &self.history
+    /// The cluster's lineage, as this node last read it.
+    pub fn lineage(&self) -> &parking_lot::RwLock<Option<Arc<ClusterHistory>>> {
+        &self.lineage
     }
 
     /// The coordinator.

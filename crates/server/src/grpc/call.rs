@@ -22,7 +22,7 @@ use super::direct::DirectCall;
 use super::inbound::{Messages, RequestBody};
 use super::outbound;
 use crate::access::{admit, check_open, command_name};
-use crate::services::{Call, kv, succession, unread};
+use crate::services::{Call, kv, lineage_check, unread};
 
 pub(super) async fn serve(
     connection: Arc<Connection>,
@@ -50,7 +50,7 @@ async fn within_deadline(
     slot: &Slot,
 ) -> Result<Response<Outbound>, Status> {
     let server = &connection.server;
-    succession::check(&server.front, server.cluster, request.uri().path(), request.headers()).await?;
+    lineage_check::check(&server.front, server.cluster, request.uri().path(), request.headers()).await?;
     let (timeout, backstop) = grpc::timeout(request.headers()).map(grpc::stagger).unzip();
     let routed = std::pin::pin!(route(connection, request, timeout, slot));
     match backstop {

@@ -6,7 +6,7 @@
 //! its leader.
 //!
 //! A replica refuses every RPC while its disk is stalled, and once its node is giving up its log. Any replica refuses a
-//! leader or a candidate with [another history](super::forks).
+//! leader or a candidate with [another timeline](super::forks).
 //!
 //! Each accepted message from a leader counts as contact with the group.
 //!

@@ -34,7 +34,7 @@ pub enum Cause {
     StoresMoved,
     /// The node has started on an empty mount point, and its real directory has arrived.
     Mounted,
-    /// The node has cached the catalog of a history that the cluster has left.
+    /// The node has cached the catalog of a timeline that the cluster has left.
     CatalogForked,
 }
 

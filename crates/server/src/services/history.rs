@@ -9,7 +9,7 @@ use drover_front::Front;
 use drover_types::{ClusterId, Error, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::history_server::History;
-use drover_wire::{encode_changes_page, encode_history};
+use drover_wire::{encode_changes_page, encode_cluster_history};
 use tonic::Request;
 
 use super::call::{self, Reply, grpc_timeout, respond};
@@ -127,7 +127,7 @@ impl History for HistoryService {
 
     async fn get_history(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::ClusterHistory> {
         let deadline = self.0.deadline(request.get_ref().timeout_ms, grpc_timeout(request.metadata()));
-        respond(lineage::read(&self.0, self.1, deadline).await.map(|history| encode_history(&history)))
+        respond(lineage::read(&self.0, self.1, deadline).await.map(|history| encode_cluster_history(&history)))
     }
 
     async fn get_backup_secret(&self, request: Request<v1::GetHistoryRequest>) -> Reply<v1::BackupSecret> {

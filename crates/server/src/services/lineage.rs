@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use drover_catalog::history::{Break, ClusterHistory, HistoryCommand, HistoryId};
+use drover_catalog::lineage::{Break, ClusterHistory, HistoryId, LineageCommand};
 use drover_catalog::standby::Standby;
 use drover_catalog::{CatalogCommandKind, RequestId, features};
 use drover_front::{FOLLOWER, Front, Session, source};
@@ -12,7 +12,7 @@ use drover_wire::proto::v1;
 
 use super::command::{actor, deadline, request_id, require_version};
 
-/// Returns the cluster's history. The first read generates the history id.
+/// Returns the cluster's lineage. The first read generates the history id.
 pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -> Result<ClusterHistory, Error> {
     let coordinator = front.coordinator();
     if source::read_version(coordinator, deadline).await? < Some(features::HISTORY_IDS) {
@@ -26,9 +26,9 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
             if registry.standby.as_ref().is_some_and(Standby::is_active) {
                 registry.lineage.ancestors.clear();
             }
-            return Ok(registry.lineage.history(cluster));
+            return Ok(registry.lineage.of_cluster(cluster));
         }
-        let identify = CatalogCommandKind::History(HistoryCommand::Identify(HistoryId(rand::random())));
+        let identify = CatalogCommandKind::Lineage(LineageCommand::Identify(HistoryId(rand::random())));
         let drawn = front.run_catalog(RequestId::default(), "drover".to_owned(), identify, deadline).await;
         drawn.map_err(Error::for_read)?;
     }
@@ -41,7 +41,7 @@ pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1
         if let Some(secret) = front.coordinator().read_keyspaces(deadline).await?.0.lineage.backup_secret {
             return Ok(v1::BackupSecret { secret: secret.to_vec().into() });
         }
-        let draw = CatalogCommandKind::History(HistoryCommand::DrawSecret(rand::random()));
+        let draw = CatalogCommandKind::Lineage(LineageCommand::DrawSecret(rand::random()));
         front.run_catalog(RequestId::default(), "drover".to_owned(), draw, deadline).await.map_err(Error::for_read)?;
     }
 }
@@ -52,7 +52,7 @@ pub(super) async fn record(front: &Front, session: &Session, request: v1::Record
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
     require_version(front, features::HISTORY_IDS, deadline).await?;
     authorize(front, session, &command, deadline).await?;
-    front.run_catalog(id, actor(request.actor), CatalogCommandKind::History(command), deadline).await?;
+    front.run_catalog(id, actor(request.actor), CatalogCommandKind::Lineage(command), deadline).await?;
     await_breaks(front, deadline).await.map_err(|error| {
         let message = format!("the descent was recorded, but may not be in force yet ({error}); repeat the call");
         Error::unknown(error.reason, message).caused_by(&error)
@@ -62,8 +62,8 @@ pub(super) async fn record(front: &Front, session: &Session, request: v1::Record
 /// Requires write permission on the affected keys, as a restore does, because recording a descent ends their watches
 /// and makes their older versions unreadable. A command with ancestors comes from a restore of all keys, so it needs
 /// permission on all keys.
-async fn authorize(front: &Front, session: &Session, command: &HistoryCommand, deadline: Instant) -> Result<(), Error> {
-    let HistoryCommand::Descend { ancestors, ranges, .. } = command else { return Ok(()) };
+async fn authorize(front: &Front, session: &Session, command: &LineageCommand, deadline: Instant) -> Result<(), Error> {
+    let LineageCommand::Descend { ancestors, ranges, .. } = command else { return Ok(()) };
     if !ancestors.is_empty() {
         session.authorize_ranges(KeyspaceId::DEFAULT, &[], &[Interval::all()], None).await?;
     }

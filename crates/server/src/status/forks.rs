@@ -24,7 +24,7 @@ impl ForkReporter {
         *self.set_aside.lock() = set_aside;
     }
 
-    /// Records that a replica has refused a node with another history, and logs the start of such a dispute.
+    /// Records that a replica has refused a node with another timeline, and logs the start of such a dispute.
     pub fn dispute(&self, group: GroupId, evidence: &str) {
         let before = self.disputes.lock().insert(group, (Instant::now(), evidence.to_owned()));
         if before.is_none_or(|(at, _)| at.elapsed() >= DISPUTE_TTL) {

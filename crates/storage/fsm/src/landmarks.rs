@@ -1,4 +1,4 @@
-//! Landmarks: the log entries that distinguish a group's history from a fork of it
+//! Landmarks: the log entries that distinguish a group's timeline from a fork of it
 //! (`docs/internals/design/0053-forks.md`).
 //!
 //! The store lists where each term begins, and the random id that its leader has logged. Unlike the log, the list

@@ -241,7 +241,7 @@ impl Writer {
     }
 
     /// Adds the committed ids that no append has persisted yet. Raft does not need them, but after a crash they show
-    /// that a leader without those entries belongs to another history.
+    /// that a leader without those entries belongs to another timeline.
     fn add_committed(&mut self, batch: &mut Batch) {
         for group in self.shared.cells() {
             let committed = group.state.lock().committed;

@@ -87,7 +87,7 @@ pub enum ServedChange {
 pub trait Cluster: Send + Sync {
     async fn id(&self) -> Result<String>;
     async fn history(&self) -> Result<ClusterHistory>;
-    /// A random value that belongs to the history. Fails below cluster version 0.8.
+    /// A random value that belongs to the lineage. Fails below cluster version 0.8.
     async fn backup_secret(&self) -> Result<Bytes>;
     /// A new timestamp.
     async fn now(&self) -> Result<Timestamp>;

@@ -61,7 +61,7 @@ pub fn catalog(bytes: &[u8]) -> bool {
     for restore in catalog.open_restores() {
         let _ = Pieces::of(&catalog, &restore.job, &Default::default());
     }
-    let _ = crate::plan::history::follow(&catalog, None, catalog.complete().last().map(|oldest| &oldest.job), None);
+    let _ = crate::plan::lineage::follow(&catalog, None, catalog.complete().last().map(|oldest| &oldest.job), None);
     Retention::Last(1).select(&catalog, None).is_ok()
 }
 

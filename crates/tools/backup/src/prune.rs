@@ -67,7 +67,7 @@ impl Repository {
         // A hidden range may be the plain range of the backups before an upgrade.
         let replaces =
             |new: &BackupJob, old: &BackupJob| new.same_series(old) || (old.bounds.is_none() && new.extends(old));
-        // An abandoned history has no successor, and may be damaged.
+        // An abandoned lineage has no successor, and may be damaged.
         for newest in catalog.series().into_iter().filter(|newest| !retiring.contains(&newest.job.id)) {
             if complete.iter().any(|old| replaces(&newest.job, &old.job))
                 && let Some(damage) = self.find_gap(catalog, &newest.job.id).await?

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use drover_catalog::access::Grant;
-use drover_catalog::history::{Descent, Lineage};
 use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState};
+use drover_catalog::lineage::{Descent, Lineage};
 use drover_catalog::standby::{Phase, Progress, Standby};
 use drover_catalog::{Catalog, CatalogRow, features};
 use drover_types::{Step, Timestamp};
@@ -14,10 +14,10 @@ use crate::plan::{self, Plan};
 pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     let map = &plan.keyspace_map;
     let mut registry = old.keyspace_registry().cloned();
-    // A catalog that may still roll back gets no history. Without a catalog, the nodes' own release decides the version.
+    // A catalog that may still roll back gets no lineage. Without a catalog, the nodes' own release decides the version.
     if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= features::HISTORY_IDS) {
         let lineage = &mut Arc::make_mut(registry.get_or_insert_default()).lineage;
-        let ancestors = lineage.history(plan.old_cluster).bequeath(Descent::Recovery, plan.issued_until);
+        let ancestors = lineage.of_cluster(plan.old_cluster).bequeath(Descent::Recovery, plan.issued_until);
         *lineage = Lineage { ancestors, ..Lineage::default() };
     }
     if map.version().0 == 0 {

@@ -11,10 +11,10 @@ mod compat;
 mod feeds;
 mod grants;
 mod groups;
-mod history;
 mod holds;
 mod jobs;
 mod keyspaces;
+mod lineage;
 mod merge;
 mod nodes;
 mod placement;
@@ -294,7 +294,7 @@ impl Evaluator<'_> {
             Kind::Planned(planned) => self.planned(planned),
             Kind::Audit(audit) => self.audit(audit),
             Kind::Standby(command) => self.standby(command),
-            Kind::History(command) => self.history(command),
+            Kind::Lineage(command) => self.change_lineage(command),
             Kind::LeaderZones(zones) => self.set_leader_zones(zones),
             Kind::StopWrites(stopped) => self.stop_writes(*stopped),
         }

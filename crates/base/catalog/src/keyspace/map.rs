@@ -8,7 +8,7 @@ use drover_types::{CatalogVersion, Interval, KeyspaceId, Marker, Timestamp};
 
 use super::command::{check_name, check_prefix};
 use super::{FreedPrefix, Quota, Served};
-use crate::history::Break;
+use crate::lineage::Break;
 use crate::standby::Fence;
 
 /// Where the keys of a keyspace are served.
@@ -185,7 +185,7 @@ impl Keyspaces {
         Self { breaks, ..self }
     }
 
-    /// Where restores and promotions have brought rows from another history, oldest first.
+    /// Where restores and promotions have brought rows from another lineage, oldest first.
     pub fn breaks(&self) -> &[Break] {
         &self.breaks
     }

@@ -40,7 +40,7 @@ pub use self::quota::Quota;
 pub use self::record::{CopyCursor, DriverStep, KeyspaceRecord, Tries};
 pub use self::revisions::Revisions;
 pub use self::served::{Served, ServedCommand};
-use crate::history::Lineage;
+use crate::lineage::Lineage;
 use crate::standby::{Fence, Standby};
 use crate::{Catalog, CatalogRow};
 
@@ -82,7 +82,7 @@ pub struct Registry {
     pub last_revision: i64,
     /// Set if the cluster is or was a standby.
     pub standby: Option<Standby>,
-    /// The cluster's history.
+    /// The cluster's lineage.
     pub lineage: Lineage,
     /// Set while an operator has stopped writes.
     pub write_stop: Option<Fence>,

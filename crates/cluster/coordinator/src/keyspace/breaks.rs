@@ -1,7 +1,7 @@
 //! Refuses reads of restored, promoted or recovered keys at timestamps that the source cluster may have issued.
 
-use drover_catalog::history::Break;
 use drover_catalog::keyspace::{Keyspace, Keyspaces};
+use drover_catalog::lineage::Break;
 use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Interval, KeyMapping, KeyspaceId, Reason, Timestamp};
 
@@ -9,7 +9,7 @@ use drover_types::{Error, Interval, KeyMapping, KeyspaceId, Reason, Timestamp};
 const CLOCK_MARGIN_MS: u64 = 3_600_000;
 
 /// Refuses a future timestamp as too old if the source of a recent break may have issued it. If the error said that it
-/// is in the future, the client would wait, retry, and read from the wrong history.
+/// is in the future, the client would wait, retry, and read from the wrong lineage.
 pub(crate) fn check_future(breaks: &[Break], at: Timestamp) -> Result<(), Error> {
     if breaks.last().is_none_or(|last| last.oldest.physical() < at.physical().saturating_sub_ms(CLOCK_MARGIN_MS)) {
         return Ok(());

@@ -2,13 +2,13 @@
 //!
 //! A backup has a write's rows but not its idempotency record, and a recovery may lose either. A `Settle` does not say
 //! when the write was sent; it has only `not_after`, which is later by any amount. So a missing record never proves
-//! anything about a key that was taken over, unless the client knows that the write went to this history.
+//! anything about a key that was taken over, unless the client knows that the write went to this lineage.
 
 use std::time::Instant;
 
 use drover_catalog::CatalogRow;
-use drover_catalog::history::{Descent, Lineage};
 use drover_catalog::keyspace::Keyspaces;
+use drover_catalog::lineage::{Descent, Lineage};
 use drover_catalog::standby::Standby;
 use drover_types::{Error, GroupId, Idempotency, Interval, KeyspaceId, Reason, Timestamp, WriteKind};
 use drover_wire::CatalogPart;
@@ -80,7 +80,7 @@ impl Reader<'_> {
     }
 }
 
-/// Whether `key` was ever taken over from another history.
+/// Whether `key` was ever taken over from another lineage.
 fn was_taken_over(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key: &[u8]) -> bool {
     let named = all.get(keyspace.0);
     let touches = |keys: &Interval| keys.contains(key);
@@ -90,7 +90,7 @@ fn was_taken_over(lineage: &Lineage, all: &Keyspaces, keyspace: KeyspaceId, key:
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::history::{Break, ClusterHistory};
+    use drover_catalog::lineage::{Break, ClusterHistory};
     use drover_types::{CatalogVersion, ClusterId};
 
     use super::*;

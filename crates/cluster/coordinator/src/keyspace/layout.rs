@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_catalog::history::Break;
 use drover_catalog::keyspace::{FreedPrefix, Keyspace, KeyspaceState, Keyspaces};
+use drover_catalog::lineage::Break;
 use drover_types::{End, Error, Interval, KeyMapping, KeyspaceId, Marker, Reason, Timestamp};
 
 use super::breaks;

@@ -1,4 +1,4 @@
-//! A node's feeds and links, and the timer that keeps idle feeds resolved.
+//! A node's broadcasts and links, and the timer that keeps idle broadcasts resolved.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ahead::PagesAhead;
-use super::feed::{Feed, WatchSpec};
-use super::feeds::{Feeds, REFRESH, ticks};
+use super::broadcast::{Broadcast, WatchSpec};
+use super::broadcasts::{Broadcasts, REFRESH, ticks};
 use super::link::Link;
 use super::previous::CONCURRENT_LOOKUPS;
 use super::refused::checked_routes;
@@ -57,22 +57,22 @@ pub struct HubStats {
 #[derive(Default)]
 struct Registry {
     /// The timer runs exactly while this is not empty.
-    feeds: Feeds,
+    broadcasts: Broadcasts,
     /// With the tick of each one's last read.
     links: BTreeMap<GroupId, (Link, u64)>,
     ahead: PagesAhead,
 }
 
 impl Registry {
-    /// Forgets what is unused, and returns the feeds to refresh. `None` if no feed is left.
-    fn tick(&mut self, elapsed: Duration, refresh_all: bool) -> Option<Vec<Arc<Feed>>> {
-        let due = self.feeds.advance(elapsed, refresh_all);
-        if self.feeds.is_empty() {
+    /// Forgets what is unused, and returns the broadcasts to refresh. `None` if no broadcast is left.
+    fn tick(&mut self, elapsed: Duration, refresh_all: bool) -> Option<Vec<Arc<Broadcast>>> {
+        let due = self.broadcasts.advance(elapsed, refresh_all);
+        if self.broadcasts.is_empty() {
             (self.links, self.ahead) = Default::default();
             return None;
         }
-        self.links.retain(|_, (_, used)| self.feeds.tick - *used < ticks(WATCH_LEASE));
-        self.ahead.forget_before(self.feeds.tick.saturating_sub(ticks(KEEP_AHEAD)));
+        self.links.retain(|_, (_, used)| self.broadcasts.tick - *used < ticks(WATCH_LEASE));
+        self.ahead.forget_before(self.broadcasts.tick.saturating_sub(ticks(KEEP_AHEAD)));
         Some(due)
     }
 }
@@ -81,7 +81,7 @@ impl Hub {
     /// Creates a hub whose reads use at most `buffer_bytes`, or the size of one larger event. The groups keep their
     /// history for `retention`.
     pub fn new(coordinator: Arc<Coordinator>, buffer_bytes: u32, retention: Duration) -> Arc<Self> {
-        let registry = Mutex::new(Registry { feeds: Feeds::new(retention), ..Registry::default() });
+        let registry = Mutex::new(Registry { broadcasts: Broadcasts::new(retention), ..Registry::default() });
         let (is_suspect, reads, cut_off) = Default::default();
         let buffers = Arc::new(Semaphore::new(buffer_bytes as usize));
         let lookups = Semaphore::new(CONCURRENT_LOOKUPS);
@@ -108,7 +108,7 @@ impl Hub {
             };
             let after = self.coordinator.admit(after, deadline).await?.unwrap_or(now);
             checked_routes(&self.coordinator, routes, &spec, after, deadline).await?;
-            Ok(Watcher::new(Arc::clone(self), self.feed(spec), after, now))
+            Ok(Watcher::new(Arc::clone(self), self.broadcast(spec), after, now))
         }
         .boxed()
     }
@@ -130,12 +130,12 @@ impl Hub {
         HubStats { links: self.registry.lock().links.len(), buffer_bytes, reads: self.reads.load(Relaxed) }
     }
 
-    fn feed(self: &Arc<Self>, spec: WatchSpec) -> Arc<Feed> {
+    fn broadcast(self: &Arc<Self>, spec: WatchSpec) -> Arc<Broadcast> {
         let mut registry = self.registry.lock();
-        if registry.feeds.is_empty() {
+        if registry.broadcasts.is_empty() {
             tokio::spawn(Arc::clone(self).run_timer());
         }
-        registry.feeds.get_or_insert(spec)
+        registry.broadcasts.get_or_insert(spec)
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: times the ticks and their timestamp requests")]
@@ -149,7 +149,7 @@ impl Hub {
             tokio::time::sleep(MIN_PROGRESS).await;
             let version = self.coordinator.routes().current().version();
             let all = self.is_suspect.swap(false, Relaxed) | (std::mem::replace(&mut routed_by, version) != version);
-            // On a standby, only the timer raises feeds, from one whole backup to the next.
+            // On a standby, only the timer raises broadcasts, from one whole backup to the next.
             let is_standby = self.coordinator.is_standby();
             let all = all || self.coordinator.is_standby();
             let elapsed = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
@@ -164,9 +164,9 @@ impl Hub {
                 if is_standby {
                     now = self.coordinator.present(deadline).await.unwrap_or(Timestamp::ZERO);
                 }
-                for feed in due {
-                    feed.must_subscribe.store(true, Relaxed);
-                    feed.raise(now);
+                for broadcast in due {
+                    broadcast.must_subscribe.store(true, Relaxed);
+                    broadcast.raise(now);
                 }
                 continue;
             }
@@ -179,7 +179,7 @@ impl Hub {
         }
     }
 
-    /// Makes every feed read, and so subscribe, at the next tick.
+    /// Makes every broadcast read, and so subscribe, at the next tick.
     pub(super) fn refresh_all(&self) {
         self.is_suspect.store(true, Relaxed);
     }
@@ -189,13 +189,13 @@ impl Hub {
         if self.coordinator.is_standby() {
             return;
         }
-        let Registry { feeds, ahead, .. } = &mut *self.registry.lock();
-        for (read, page) in pages.into_iter().filter(|(read, _)| feeds.of(read.topic).next().is_some()) {
+        let Registry { broadcasts, ahead, .. } = &mut *self.registry.lock();
+        for (read, page) in pages.into_iter().filter(|(read, _)| broadcasts.of(read.topic).next().is_some()) {
             hints.push((read.topic, read.through));
-            ahead.insert(feeds.tick, read, page);
+            ahead.insert(broadcasts.tick, read, page);
         }
         for (topic, commit_ts) in hints {
-            feeds.of(topic).for_each(|feed| feed.raise(commit_ts));
+            broadcasts.of(topic).for_each(|broadcast| broadcast.raise(commit_ts));
         }
     }
 
@@ -210,9 +210,9 @@ impl Hub {
 
     pub(super) fn read(self: &Arc<Self>, group: GroupId, span: SpanRead) -> oneshot::Receiver<Result<SpanPage, Error>> {
         self.reads.fetch_add(1, Relaxed);
-        let Registry { links, feeds, .. } = &mut *self.registry.lock();
+        let Registry { links, broadcasts, .. } = &mut *self.registry.lock();
         let (link, used) = links.entry(group).or_insert_with(|| (Link::open(self, group), 0));
-        *used = feeds.tick;
+        *used = broadcasts.tick;
         link.read(span)
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! # Model
 //!
-//! A [`Watcher`] is a cursor. When its consumer can take events and its `feed` has heard of a later timestamp, it runs
+//! A [`Watcher`] is a cursor. When its consumer can take events and its `broadcast` has heard of a later timestamp, it runs
 //! a `round`: the range is cut into `parts`, each is read through the `link` to its group, and the results are merged
-//! into a `page`. Watchers of one feed that are at the same position share the round. The [`Hub`] raises the feeds'
+//! into a `page`. Watchers of one broadcast that are at the same position share the round. The [`Hub`] raises the broadcasts'
 //! timestamps, on hints from the leaders and on a timer. A remote leader reads `ahead` and sends the page with its
 //! hint, so the round of a range in one group usually needs no call.
 //!
@@ -16,8 +16,8 @@
 //! - Without watchers, no task runs.
 
 mod ahead;
-mod feed;
-mod feeds;
+mod broadcast;
+mod broadcasts;
 mod hub;
 mod link;
 mod page;
@@ -27,6 +27,6 @@ mod refused;
 mod round;
 mod watcher;
 
-pub use feed::WatchSpec;
+pub use broadcast::WatchSpec;
 pub use hub::{Hub, HubStats, MIN_PROGRESS};
 pub use watcher::Watcher;

@@ -9,7 +9,7 @@ use std::time::Instant;
 use drover_catalog::RouteMap;
 use drover_types::{Error, Reason, Timestamp};
 
-use super::feed::WatchSpec;
+use super::broadcast::WatchSpec;
 use crate::Coordinator;
 use crate::keyspace::Layout;
 

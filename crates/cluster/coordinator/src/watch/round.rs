@@ -9,7 +9,7 @@ use drover_types::watch::{Position, SpanPage, SpanRead};
 use drover_types::{Error, Reason, Timestamp};
 use futures::future::try_join_all;
 
-use super::feed::Feed;
+use super::broadcast::Broadcast;
 use super::hub::Hub;
 use super::link::READ_TIMEOUT;
 use super::page::{Page, PageSize, merge};
@@ -26,7 +26,7 @@ const EAGER_ATTEMPTS: u32 = 3;
 
 pub(super) struct Round {
     pub hub: Arc<Hub>,
-    pub feed: Arc<Feed>,
+    pub broadcast: Arc<Broadcast>,
     pub from: Position,
     /// The same in every attempt, so that new transactions cannot starve the round.
     pub through: Timestamp,
@@ -35,7 +35,7 @@ pub(super) struct Round {
 
 impl Drop for Round {
     fn drop(&mut self) {
-        self.feed.round_ended(&self.from);
+        self.broadcast.round_ended(&self.from);
     }
 }
 
@@ -65,8 +65,8 @@ impl Round {
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: limits each wait")]
     async fn attempt(&self, cached: Arc<RouteMap>, is_probe: bool) -> Result<Page, Error> {
-        let Self { hub, feed, from, through, size } = self;
-        let spec = &feed.spec;
+        let Self { hub, broadcast, from, through, size } = self;
+        let spec = &broadcast.spec;
         let deadline = Instant::now() + READ_TIMEOUT;
         let routes = checked_routes(&hub.coordinator, cached, spec, from.resolved(), deadline).await?;
         if routes.keyspaces().standby().is_some() {
@@ -78,10 +78,10 @@ impl Round {
             |part: &Part| if is_probe { 0 } else { size.part_bytes(parts.len(), part.stored.contains(&part.from.key)) };
         let reserved = parts.iter().map(max_bytes).sum();
         let memory = hub.reserve(reserved).await;
-        let must_subscribe = feed.must_subscribe.load(Relaxed);
+        let must_subscribe = broadcast.must_subscribe.load(Relaxed);
         let observed = routes.version();
         // With several parts, the round would have to call the other groups anyway.
-        let topic = feed.topic.with_read_ahead(parts.len() == 1);
+        let topic = broadcast.topic.with_read_ahead(parts.len() == 1);
         let previous = spec.previous;
         let span = |part: &Part| {
             let interval = part.stored.clone();
@@ -98,10 +98,10 @@ impl Round {
         }
         // Versions from before the subscription have caused no hint.
         if merged.newest > *through && !hub.coordinator.is_standby() {
-            feed.raise(merged.newest);
+            broadcast.raise(merged.newest);
         }
         if must_subscribe {
-            feed.must_subscribe.store(false, Relaxed);
+            broadcast.must_subscribe.store(false, Relaxed);
         }
         Ok(Page::new(merged, memory))
     }

@@ -6,16 +6,16 @@ use drover_types::watch::{Event, Position};
 use drover_types::{Error, Timestamp};
 use tokio::sync::watch;
 
-use super::feed::{Feed, SharedRound, WatchSpec};
+use super::broadcast::{Broadcast, SharedRound, WatchSpec};
 use super::hub::Hub;
 use super::page::{Page, PageSize};
 
 /// Delivers every version of a range once, in order. It reads only when [`Watcher::read_more`] is called.
 pub struct Watcher {
     hub: Arc<Hub>,
-    feed: Arc<Feed>,
+    broadcast: Arc<Broadcast>,
     target: watch::Receiver<Timestamp>,
-    /// A timestamp to reach whatever the feed's target.
+    /// A timestamp to reach whatever the broadcast's target.
     wanted: Option<Timestamp>,
     /// Everything below is consumed.
     cursor: Position,
@@ -32,11 +32,11 @@ enum State {
 }
 
 impl Watcher {
-    pub(super) fn new(hub: Arc<Hub>, feed: Arc<Feed>, after: Timestamp, now: Timestamp) -> Self {
+    pub(super) fn new(hub: Arc<Hub>, broadcast: Arc<Broadcast>, after: Timestamp, now: Timestamp) -> Self {
         Self {
             hub,
-            target: feed.target.subscribe(),
-            feed,
+            target: broadcast.target.subscribe(),
+            broadcast,
             // Even a watch from now needs a first round, which subscribes it.
             wanted: Some(now.max(after)),
             cursor: Position::after(after),
@@ -48,7 +48,7 @@ impl Watcher {
 
     /// What it watches.
     pub fn spec(&self) -> &WatchSpec {
-        &self.feed.spec
+        &self.broadcast.spec
     }
 
     /// Every event at or below this timestamp is consumed.
@@ -79,10 +79,10 @@ impl Watcher {
                     let target = Some(*self.target.borrow_and_update()).filter(|target| *target > before);
                     match target.max(self.wanted) {
                         Some(through) => {
-                            let round = self.feed.round(&self.hub, &self.cursor, through.max(before), self.size);
+                            let round = self.broadcast.round(&self.hub, &self.cursor, through.max(before), self.size);
                             self.state = State::Reading(round);
                         }
-                        None => self.target.changed().await.expect("the watcher keeps its feed"),
+                        None => self.target.changed().await.expect("the watcher keeps its broadcast"),
                     }
                 }
                 State::Reading(round) => {

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::Catalog;
-use drover_catalog::history::Break;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, MAX_ERROR_BYTES};
+use drover_catalog::lineage::Break;
 use drover_raftgroup::Group;
 use drover_types::{Error, Reason};
 use futures::future::BoxFuture;

@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::history::HistoryCommand;
 use drover_catalog::keyspace::{DriverStep, Keyspace, KeyspaceCommand, KeyspaceEvent, KeyspaceRecord};
+use drover_catalog::lineage::LineageCommand;
 use drover_catalog::standby::{StandbyCommand, StandbyStep};
 use drover_catalog::{Catalog, CatalogCommandKind};
 use drover_guards::{self as guards, Guard, Place};
@@ -49,8 +49,8 @@ impl Driver<'_> {
     pub(super) async fn enforce_breaks(&self, catalog: &Catalog) -> Result<(), Error> {
         let Some(version) = catalog.routes().map(|map| map.version()) else { return Ok(()) };
         Requests { driver: self, subject: Subject::Breaks }.log(&Interval::all(), KeyspaceStep::RequireVersion).await?;
-        let enforced = HistoryCommand::Enforced { version, at: self.fresh_timestamp().await? };
-        self.propose(CatalogCommandKind::History(enforced)).await
+        let enforced = LineageCommand::Enforced { version, at: self.fresh_timestamp().await? };
+        self.propose(CatalogCommandKind::Lineage(enforced)).await
     }
 
     pub(super) async fn bootstrap(&self) -> Result<(), Error> {

@@ -201,7 +201,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     close(repository).await;
     let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
     let is_default_range = options.id.is_none() && !options.resume && options.range.is_none();
-    let related = || catalog.complete().filter(|other| other.job.same_history(source) || !source.is_whole());
+    let related = || catalog.complete().filter(|other| other.job.same_lineage(source) || !source.is_whole());
     if let Some(other) = related().find(|other| !restored.job.range.covers(&other.job.range))
         && is_default_range
     {

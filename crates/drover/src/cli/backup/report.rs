@@ -121,7 +121,7 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
     backup_table(global, catalog, &backups, output)?;
     let mut sources: Vec<&Backup> = Vec::new();
     for newest in catalog.series() {
-        if !sources.iter().any(|known| known.job.same_history(&newest.job)) {
+        if !sources.iter().any(|known| known.job.same_lineage(&newest.job)) {
             sources.push(newest);
         }
     }

@@ -1,4 +1,4 @@
-//! Reports groups that have two histories, and the restored nodes that cause them.
+//! Reports groups that have two timelines, and the restored nodes that cause them.
 
 use drover_wire::proto::v1::{Fork, NodeStatus};
 

@@ -13,7 +13,7 @@ use super::topic::Mode;
 use crate::Result;
 
 pub(super) const PREFIX: &[u8] = b"\0\0m";
-/// The TTL of a message's row. A slow feed still gets the message, because a watch reports expired rows until they are
+/// The TTL of a message's row. A slow watcher still gets the message, because a watch reports expired rows until they are
 /// garbage-collected.
 const TTL_MS: u64 = 1000;
 const SHARD_BIT: u16 = 1 << 15;

@@ -2,7 +2,7 @@
 //!
 //! # Model
 //!
-//! `PUBLISH` writes a `message` row in its transaction. While a node has subscribers, its `relay` keeps a `feed` on each
+//! `PUBLISH` writes a `message` row in its transaction. While a node has subscribers, its `relay` keeps a `watcher` on each
 //! database, which watches those rows. The `registry` puts each message in the `inbox` of every matching connection, and
 //! the connection takes it through its `subscriptions`.
 //!
@@ -16,12 +16,11 @@
 //! - A subscription needs a read grant in the connection's database for as long as it lasts. A message from another
 //!   database arrives only with a read grant there too. Sentinel mode's announcements need none.
 //! - A keyspace notification needs only a read grant on its key.
-//! - A feed never waits for a subscriber.
+//! - A watcher never waits for a subscriber.
 //! - Counts are used only in replies. A stale count cannot lose a message.
 
 mod commands;
 mod counts;
-mod feed;
 mod inbox;
 mod ledger;
 mod message;
@@ -30,6 +29,7 @@ mod registry;
 mod relay;
 mod subscriptions;
 mod topic;
+mod watcher;
 
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ pub(crate) fn announce_switch(node: &Node, text: String) {
     node.pubsub.registry.read().broadcast(&message::Message { mode, channel, payload: text.into() });
 }
 
-/// Never returns. Dropping the future stops the feeds and the polls.
+/// Never returns. Dropping the future stops the watchers and the polls.
 pub(crate) async fn run(node: Arc<Node>) {
     tokio::join!(relay::run(Arc::clone(&node)), mirrors::run(&node));
 }

@@ -52,7 +52,7 @@ pub(super) struct Registry {
     /// The sum of [`Topic::weight`] over all subscriptions.
     pub weight: usize,
     /// Counts the bytes of unsent messages, and enforces no limit itself. Charging them to the node's pool for
-    /// responses would stall the feeds.
+    /// responses would stall the watchers.
     unsent: Pool,
 }
 

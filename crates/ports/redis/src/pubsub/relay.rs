@@ -1,4 +1,4 @@
-//! Keeps a feed on every database while the node has subscribers.
+//! Keeps a watcher on every database while the node has subscribers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,25 +11,25 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::feed::Feed;
+use super::watcher::Watcher;
 use crate::{Error, Node, Result};
 
 /// The time between checks of the grants and of the list of databases.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How long the feeds outlast the last subscriber.
+/// How long the watchers outlast the last subscriber.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// A fresh timestamp, with feeds that deliver every later message to the registry.
+/// A fresh timestamp, with watchers that deliver every later message to the registry.
 #[derive(Clone)]
 pub(super) struct Checkpoint {
     pub at: Timestamp,
-    feeds: Vec<Arc<Feed>>,
+    watchers: Vec<Arc<Watcher>>,
 }
 
 impl Checkpoint {
     /// Waits until all earlier messages are in the inboxes.
     pub async fn flush(&self) -> Result<()> {
-        let reached: Vec<_> = self.feeds.iter().map(|feed| feed.reach(self.at)).collect();
+        let reached: Vec<_> = self.watchers.iter().map(|watcher| watcher.reach(self.at)).collect();
         Ok(try_join_all(reached).await.map(drop)?)
     }
 }
@@ -42,7 +42,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    /// Waits for a new checkpoint. The caller must already have a subscription in the registry, or the feeds may stop.
+    /// Waits for a new checkpoint. The caller must already have a subscription in the registry, or the watchers may stop.
     pub async fn checkpoint(&self) -> Result<Checkpoint> {
         let (request, response) = oneshot::channel();
         self.waiting.lock().push(request);
@@ -53,7 +53,7 @@ impl Requests {
     }
 }
 
-/// Never returns. Dropping the future stops the feeds.
+/// Never returns. Dropping the future stops the watchers.
 pub(super) async fn run(node: Arc<Node>) {
     loop {
         node.pubsub.requests.arrived.notified().await;
@@ -63,15 +63,15 @@ pub(super) async fn run(node: Arc<Node>) {
 
 #[derive(Default)]
 struct Relay {
-    feeds: Vec<Arc<Feed>>,
+    watchers: Vec<Arc<Watcher>>,
     tasks: JoinSet<()>,
-    /// The timestamp from which a new feed starts. Every database that existed then already had a feed, so a new
+    /// The timestamp from which a new watcher starts. Every database that existed then already had a watcher, so a new
     /// database has no earlier messages.
     floor: Option<Timestamp>,
 }
 
 impl Relay {
-    /// Returns when no subscriber depends on the feeds.
+    /// Returns when no subscriber depends on the watchers.
     async fn run(mut self, node: &Arc<Node>) {
         let pubsub = &node.pubsub;
         let mut databases = node.databases.changed();
@@ -103,7 +103,7 @@ impl Relay {
 
     async fn checkpoint(&mut self, node: &Arc<Node>) -> Result<Checkpoint> {
         if self.floor.is_none() {
-            // The first feeds choose their own start, because a start in the past costs a scan of all recent messages.
+            // The first watchers choose their own start, because a start in the past costs a scan of all recent messages.
             let first = self.discover(node).await?;
             first.flush().await?;
             self.floor = Some(first.at);
@@ -113,21 +113,21 @@ impl Relay {
         Ok(checkpoint)
     }
 
-    /// Takes a timestamp, and then starts the missing feeds.
+    /// Takes a timestamp, and then starts the missing watchers.
     async fn discover(&mut self, node: &Arc<Node>) -> Result<Checkpoint> {
         let first = node.databases.first().await?;
         let session = first.attachment().background();
         let at = pause::retry(|| session.next_timestamp(None)).await?;
         node.databases.refresh().await?;
         while self.tasks.try_join_next().is_some() {}
-        self.feeds.retain(|feed| !feed.has_failed());
+        self.watchers.retain(|watcher| !watcher.has_failed());
         for (database, store) in node.databases.known() {
-            if !self.feeds.iter().any(|feed| feed.store.attachment().id() == store.attachment().id()) {
-                let feed = Feed::new(database, store, self.floor);
-                self.tasks.spawn(Arc::clone(&feed).run(Arc::clone(node)));
-                self.feeds.push(feed);
+            if !self.watchers.iter().any(|watcher| watcher.store.attachment().id() == store.attachment().id()) {
+                let watcher = Watcher::new(database, store, self.floor);
+                self.tasks.spawn(Arc::clone(&watcher).run(Arc::clone(node)));
+                self.watchers.push(watcher);
             }
         }
-        Ok(Checkpoint { at, feeds: self.feeds.clone() })
+        Ok(Checkpoint { at, watchers: self.watchers.clone() })
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drover_types::Timestamp;
 
 use super::redirect::Redirect;
-use super::{ENTRY_BYTES, Observer, feed};
+use super::{ENTRY_BYTES, Observer, watcher};
 use crate::args::quoted;
 use crate::{Args, Client, Error, Reply, Result};
 
@@ -67,11 +67,11 @@ impl Client {
     }
 }
 
-/// Puts the connection in the table, and waits for the feed.
+/// Puts the connection in the table, and waits for the watcher.
 pub(super) async fn activate(client: &mut Client, prefixes: Vec<Bytes>) {
     // Without a timestamp, the client only hears of a few earlier changes too.
     let since =
-        if prefixes.is_empty() { Timestamp::ZERO } else { feed::timestamp(&client.node).await.unwrap_or_default() };
+        if prefixes.is_empty() { Timestamp::ZERO } else { watcher::timestamp(&client.node).await.unwrap_or_default() };
     client.tracking.is_active = true;
     client.update_tracker();
     let tracking = &client.node.tracking;

@@ -23,7 +23,7 @@ pub(crate) struct Observer {
     db: u8,
     epoch: Option<Timestamp>,
     tracks_reads: bool,
-    /// Whether the feed must skip the connection's writes: for `NOLOOP`, or because [`end`] reports them.
+    /// Whether the watcher must skip the connection's writes: for `NOLOOP`, or because [`end`] reports them.
     skips_writes: bool,
     pub step: Mutex<Step>,
 }
@@ -144,7 +144,7 @@ pub(crate) fn end(client: &mut Client, first: &str, results: &[Result<Reply>]) {
         if let Some((name, snapshot)) = read {
             table.add_read(id, &key, &name, snapshot);
             table.add_expiry(&key, expire_at);
-            // The feed may have passed a newer change while the command ran.
+            // The watcher may have passed a newer change while the command ran.
             is_stale |= table.changed_at(&key) > Some(snapshot).max(commits.get(&key).copied());
         }
         if is_stale {

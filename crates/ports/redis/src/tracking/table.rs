@@ -27,17 +27,17 @@ pub(crate) struct Table {
     pub(super) prefixes: BTreeMap<i64, Vec<(Bytes, Timestamp)>>,
     /// The writes to keep from their authors: by key and snapshot, the connection and the digest of the row.
     pub(super) own_writes: BTreeMap<(Key, Timestamp), (i64, u64)>,
-    /// When the feed started. `None` while it is interrupted.
+    /// When the watcher started. `None` while it is interrupted.
     pub(super) epoch: Option<Timestamp>,
     pub(super) databases: BTreeMap<u8, Database>,
-    /// The earliest expiry that did not fit. The feed restarts there.
+    /// The earliest expiry that did not fit. The watcher restarts there.
     pub(super) horizon: Option<Timestamp>,
     hasher: RandomState,
 }
 
 pub(super) struct Database {
     pub keyspace: KeyspaceId,
-    /// The timestamp of the latest change or progress of the feed.
+    /// The timestamp of the latest change or progress of the watcher.
     pub now: Timestamp,
     /// The ranges whose expiries are not yet known, each with the snapshot to scan.
     pub unscanned: VecDeque<(Interval, Timestamp)>,
@@ -58,7 +58,7 @@ impl Table {
         }
     }
 
-    /// Forgets what the feed has reported, and flushes the connections that may cache a key.
+    /// Forgets what the watcher has reported, and flushes the connections that may cache a key.
     pub(super) fn interrupt(&mut self) {
         (self.epoch, self.databases, self.own_writes, self.horizon) = Default::default();
         let caching = self.trackers.iter().filter(|(id, tracker)| tracker.bytes > 0 || self.prefixes.contains_key(*id));
@@ -111,7 +111,7 @@ impl Table {
         self.prefixes.contains_key(&id) || self.readers.contains_key(&(key, id))
     }
 
-    /// An upper bound on the timestamp of the key's latest change that the feed has passed.
+    /// An upper bound on the timestamp of the key's latest change that the watcher has passed.
     pub(super) fn changed_at(&self, (db, row): &Key) -> Option<Timestamp> {
         Some(self.databases.get(db)?.changes[self.hasher.hash_one(row) as usize % SLOTS])
     }
@@ -144,7 +144,7 @@ impl Table {
     }
 
     pub(super) fn database(&mut self, db: u8) -> &mut Database {
-        self.databases.get_mut(&db).expect("the feed follows the database")
+        self.databases.get_mut(&db).expect("the watcher follows the database")
     }
 
     /// Returns whether a connection still tracks the key.

@@ -17,7 +17,7 @@ pub(super) struct Tracker {
     /// The keys that it has read, with their names.
     pub names: BTreeMap<Key, Bytes>,
     pub bytes: usize,
-    /// The commit timestamps of its own writes that the feed has passed since its last reply.
+    /// The commit timestamps of its own writes that the watcher has passed since its last reply.
     pub commits: BTreeMap<Key, Timestamp>,
     pub rights: Option<Arc<Permissions>>,
 }

@@ -1,4 +1,4 @@
-//! Finds out that the caches hold the catalog of a [lost history](crate::node::forks). They only move forward, so the
+//! Finds out that the caches hold the catalog of a [lost timeline](crate::node::forks). They only move forward, so the
 //! node must then restart.
 //!
 //! Caches spread between nodes. So a node feeds no other while it suspects its own, and it delays its restart until the
@@ -22,14 +22,14 @@ const SPARE_EVENTS: u64 = 8;
 
 /// Compares what the node has seen of the catalog with the leader's answers.
 #[derive(Default)]
-pub(super) struct HistoryCheck {
+pub(super) struct TimelineCheck {
     /// The newest audit event that a leader has returned.
     event: Option<Arc<AuditEvent>>,
     /// Whether every check since then has reached a leader. A fork begins with an outage.
     is_unbroken: bool,
 }
 
-impl HistoryCheck {
+impl TimelineCheck {
     /// Takes the position of the caches, and the `meta` that was read after it.
     pub async fn is_lost(
         &mut self,
@@ -55,7 +55,7 @@ impl HistoryCheck {
         false
     }
 
-    /// Whether the audit log has lost the known event. That shows a fork even after the new history has overtaken the caches.
+    /// Whether the audit log has lost the known event. That shows a fork even after the new timeline has overtaken the caches.
     async fn is_rewritten(&mut self, coordinator: &Coordinator, meta: &Meta) -> bool {
         let newer = match self.event.as_ref().map(|known| meta.next_audit.checked_sub(known.seq + 1)) {
             Some(None) => return true,

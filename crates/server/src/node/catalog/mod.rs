@@ -36,7 +36,7 @@ use drover_raftgroup::Group;
 use drover_tls::Dialer;
 use drover_types::{ClusterId, NodeId};
 pub use founding::{create, creation, exists_elsewhere, founding_grants};
-use lost::HistoryCheck;
+use lost::TimelineCheck;
 use sources::{Position, Scope, is_current};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -85,7 +85,7 @@ pub async fn follow_replica(group: Arc<Group>, node: NodeId, caches: CatalogCach
 }
 
 /// Updates the caches from other nodes whenever the local replica is absent or stale. Uses `seeds` to discover the
-/// cluster. Returns only if the caches are of a lost history, and the node must restart.
+/// cluster. Returns only if the caches are of a lost timeline, and the node must restart.
 pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches, coordinator: Arc<Coordinator>) {
     let confirmed = watch::Sender::new(false);
     tokio::select! {
@@ -95,17 +95,17 @@ pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches,
 }
 
 /// Publishes whether the caches keep up with the catalog's leader, and renews the lease on the routes while the cluster
-/// version needs one. Returns if the caches are of a lost history.
+/// version needs one. Returns if the caches are of a lost timeline.
 async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirmed: &watch::Sender<bool>) {
     let position =
         || Position { revision: caches.topology.current().revision, routes: caches.routes.current().version() };
-    let mut history = HistoryCheck::default();
+    let mut timeline = TimelineCheck::default();
     coordinator.set_route_lease(Some(Instant::now()));
     loop {
         let began = Instant::now();
         let before = position();
         let meta = read_meta(coordinator).await;
-        if history.is_lost(coordinator, caches, before, meta.as_deref()).await {
+        if timeline.is_lost(coordinator, caches, before, meta.as_deref()).await {
             return;
         }
         let leader = meta.as_deref().map(Position::of);

@@ -1,4 +1,4 @@
-//! Lets messages from a leader or a candidate reach a replica only if both logs belong to the same history.
+//! Lets messages from a leader or a candidate reach a replica only if both logs belong to the same timeline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ pub struct ForkCheck {
     verdicts: Mutex<BTreeMap<NodeId, Verdict>>,
     /// Makes a leader's concurrent messages share one exchange.
     asking: tokio::sync::Mutex<()>,
-    /// The evidence, once a majority has proven to have another history.
+    /// The evidence, once a majority has proven to have another timeline.
     forked: watch::Sender<Option<String>>,
 }
 
@@ -97,7 +97,7 @@ impl ForkCheck {
         if !group_exists {
             return Some(Finding::Unproven);
         }
-        // Ask every peer, because the members that this node knows may be those of a lost history.
+        // Ask every peer, because the members that this node knows may be those of a lost timeline.
         let connected = self.peers.nodes().into_iter().filter(|node| self.peers.is_connected(*node));
         let asked = Vec::from_iter(connected.map(|node| async move { (node, self.ask(node, index, true).await) }));
         let answers = futures::future::join_all(asked).await;
@@ -168,7 +168,7 @@ impl ForkCheck {
         result.map_err(|why| EndpointError(format!("{why}; nothing was changed")))
     }
 
-    /// Returns the verdict if it is known without querying the sender. Histories can fork only while the nodes are
+    /// Returns the verdict if it is known without querying the sender. Timelines can fork only while the nodes are
     /// disconnected, so an admission stays valid for as long as the connection lasts.
     fn recall(&self, sender: Sender, has_evidence: bool) -> Option<Result<(), String>> {
         if let Some(evidence) = &*self.forked.borrow() {
@@ -227,7 +227,7 @@ impl ForkCheck {
         let proof = evidence.or(match finding {
             Finding::Contradicts(at) => Some(differs(node, at)),
             Finding::Lacks(at) if must_have_committed => Some(lacks(node, at)),
-            // Such a candidate cannot win in a correct history, so a refusal delays no election.
+            // Such a candidate cannot win in a correct timeline, so a refusal delays no election.
             Finding::Lacks(at) if !sender.leads => return Ok(Err(lacks(node, at))),
             Finding::Agrees | Finding::Unproven | Finding::Lacks(_) => None,
         });

@@ -54,7 +54,7 @@ impl Fingerprint {
         }
     }
 
-    /// Whether the entries have one log id and different content, which no correct history allows.
+    /// Whether the entries have one log id and different content, which no correct timeline allows.
     fn is_twin_of(self, other: Self) -> bool {
         (self.index, self.term) == (other.index, other.term)
             && self.checksum.zip(other.checksum).is_some_and(|(one, other)| one != other)
@@ -90,7 +90,7 @@ pub enum Finding {
     Unproven,
     /// It lacks an entry that the local replica has committed. That is normal only for a node that is behind.
     Lacks(u64),
-    /// The histories differ at or before this index.
+    /// The timelines differ at or before this index.
     Contradicts(u64),
 }
 
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn only_histories_that_raft_cannot_produce_contradict_each_other() {
+    fn only_timelines_that_raft_cannot_produce_contradict_each_other() {
         use Finding::*;
         let table = [
             ("1a 1b |", "1a 1b 2c |", Agrees),
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn landmarks_tell_the_histories_of_purged_logs_apart() {
+    fn landmarks_tell_the_timelines_of_purged_logs_apart() {
         use Finding::*;
         let many = Vec::from_iter((1..40).map(|term| (term, 10 * term - 9, 7)));
         // The leaderships of a replica whose log ends at 20, and those of a leader whose log ends at 500.

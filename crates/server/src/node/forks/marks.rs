@@ -1,4 +1,4 @@
-//! Logs a random id at the start of each leadership. Two histories can have a term in common, but not its id.
+//! Logs a random id at the start of each leadership. Two timelines can have a term in common, but not its id.
 //!
 //! A leader that was restored with its memory continues its term without an election. It must connect to a voter again
 //! before it can commit, so a leader also logs an id after each new connection.

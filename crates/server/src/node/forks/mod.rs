@@ -1,4 +1,4 @@
-//! Keeps two histories of a group apart (`docs/internals/design/0053-forks.md`).
+//! Keeps two timelines of a group apart (`docs/internals/design/0053-forks.md`).
 //!
 //! A node that was restored from an image can elect a leader that lacks committed entries. Raft assumes that this never
 //! happens: it would truncate them, or append after them. So [`check`] compares a replica's log with that of a leader or

@@ -1,4 +1,4 @@
-//! Stops a replica whose history has forked from the majority's, and sets its files aside for the operator.
+//! Stops a replica whose timeline has forked from the majority's, and sets its files aside for the operator.
 //!
 //! The node applies the whole log to the store first, because the log is deleted when the replica is replaced. The
 //! store lacks unflushed writes, and the replica may not know that its last entries were committed.
@@ -37,7 +37,7 @@ impl Replicas {
         // Schedule an immediate attempt to reopen the replica. That attempt sets the files aside.
         self.faults().stopped(id, replica, Some(Severity::Fatal), Some(Instant::now()));
         // Restart the node if the catalog group has forked. Catalog caches accept only newer versions, and those from
-        // the losing history may be ahead of the cluster's.
+        // the losing timeline may be ahead of the cluster's.
         if id == GroupId::DEFAULT && !self.parts.untrusted.has_unsaved() {
             self.restart_for_catalog(&why);
         }
@@ -48,7 +48,7 @@ impl Replicas {
         self.parts.reversion.restart(why, reversion::Cause::CatalogForked);
     }
 
-    /// Restarts a node that has cached the catalog of a lost history. A local replica of that history must stop first, or
+    /// Restarts a node that has cached the catalog of a lost timeline. A local replica of that timeline must stop first, or
     /// it would fill the caches again.
     pub async fn drop_cached_catalog(&self) {
         while self.compare(GroupId::DEFAULT).await.is_none() {
@@ -57,7 +57,7 @@ impl Replicas {
         self.restart_for_catalog("it comes from a history that the cluster has lost");
     }
 
-    /// Stops the replicas of groups that only a lost history has created. A node that knew of them has restarted since.
+    /// Stops the replicas of groups that only a lost timeline has created. A node that knew of them has restarted since.
     pub(super) async fn stop_unknown_groups(self: Arc<Self>) {
         let records = self.parts.records.here();
         let mut registered = self.parts.registered.clone();

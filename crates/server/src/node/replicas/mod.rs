@@ -6,7 +6,7 @@
 //! This module holds the shared state, and starts and stops all replicas with the node. [`run`] opens and runs one
 //! replica, [`bootstrap`] founds new groups, [`reconcile`] adds and removes replicas, and [`transfer`] moves leadership
 //! to other nodes. [`heal`] handles those that fail, with [`check`], and [`retain`] keeps their files for as long as
-//! they may be needed. [`forked`] sets aside those of a lost history, and [`unreachable`] yields behind a firewall.
+//! they may be needed. [`forked`] sets aside those of a lost timeline, and [`unreachable`] yields behind a firewall.
 //! [`absences`] tells the replicas for which nodes to keep their logs.
 
 mod absences;

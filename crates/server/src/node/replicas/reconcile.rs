@@ -52,7 +52,7 @@ impl Replicas {
         let have = self.parts.records.all().into_iter().map(holding).collect();
         // Each step affects a different group, so they can run concurrently.
         let mut steps = hosting_steps(self.node, &have, topology);
-        // The catalog never drops a replica of a group that only a lost history has created.
+        // The catalog never drops a replica of a group that only a lost timeline has created.
         for (group, ReplicaRecord { id: replica, .. }) in self.parts.records.here() {
             let is_forked = self.parts.untrusted.get(group, replica).is_some_and(|mark| mark.cause == Cause::Forked);
             if is_forked && topology.revision > 0 && !topology.groups.contains_key(&group) {

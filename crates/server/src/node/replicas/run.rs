@@ -196,10 +196,10 @@ impl Replicas {
         if let Some(voters) = self.founders.get(&id)
             && record.state == RecordState::Founding
             && voters.keys().next() == Some(&self.node.0)
-            && !group.has_history()
+            && !group.has_raft_state()
         {
             tasks.spawn(Arc::clone(&self).found(Arc::clone(&group), record.id, voters.clone(), stop.clone()));
-        } else if record.state == RecordState::Held && !group.has_history() {
+        } else if record.state == RecordState::Held && !group.has_raft_state() {
             tasks.spawn(Arc::clone(&self).found_if_asked(Arc::clone(&group), record.id, stop.clone()));
         }
         let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));

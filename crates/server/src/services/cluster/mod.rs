@@ -31,7 +31,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response};
 
 use crate::services::cluster_id::check_cluster;
-use crate::services::succession;
+use crate::services::lineage_check;
 use crate::status::Nodes;
 
 /// Default timeout for a leadership transfer or a digest comparison.
@@ -80,7 +80,7 @@ impl ClusterService {
             false => v1::NodeStatus { node_id: self.nodes.view().node.0, ..Default::default() },
         };
         let traffic = (request.traffic && is_monitor).then(|| self.front.metrics().traffic.history());
-        let history = if request.history { Some(succession::header(&self.front, self.cluster).await) } else { None };
+        let history = if request.history { Some(lineage_check::header(&self.front, self.cluster).await) } else { None };
         Ok(v1::GetNodeStatusResponse { node: Some(node), cluster_id: self.cluster.to_string(), history, traffic })
     }
 

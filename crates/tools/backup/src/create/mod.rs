@@ -197,7 +197,7 @@ impl Runner {
         }
         let Backup { mut job, state, .. } = catalog.backup(id)?.clone();
         let own = plan::draft(&catalog, id.clone(), self.cluster.history().await?, Timestamp::MAX, &Default::default());
-        if !job.same_history(&own) {
+        if !job.same_lineage(&own) {
             refuse!(
                 "backup {id} is of another cluster, or of an earlier one with the id {}; nothing was changed; check \
                  --endpoints, or take a new backup",

@@ -5,9 +5,9 @@ use drover_client::{DEFAULT_KEYSPACE, End, Interval, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::bounds::Bounds;
-use super::history::History;
 use super::id::Id;
 use super::keyspace::Keyspace;
+use super::lineage::RecordedLineage;
 use super::note::{Existing, InPlace};
 use super::{is_default, text};
 
@@ -63,11 +63,11 @@ pub struct BackupJob {
     #[serde(default, skip_serializing_if = "is_default")]
     pub tokens: bool,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub(crate) history: Option<History>,
-    /// The period of the schedule that took it. Recorded only with a history.
+    pub(crate) history: Option<RecordedLineage>,
+    /// The period of the schedule that took it. Recorded only with a lineage.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) every_ms: Option<u64>,
-    /// Whether a stop of writes was about to follow, so that a later backup is due. Recorded only with a history.
+    /// Whether a stop of writes was about to follow, so that a later backup is due. Recorded only with a lineage.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) precedes_stop: bool,
     /// Identifies a bounded range that `bounds` hides.
@@ -101,18 +101,18 @@ impl BackupJob {
         }
     }
 
-    /// Whether both have one history, keyspace and range.
+    /// Whether both have one lineage, keyspace and range.
     pub fn same_series(&self, other: &Self) -> bool {
         let same_range = match (&self.range_digest, &other.range_digest) {
             (Some(own), Some(others)) => own == others,
             _ => self.range == other.range && !self.hides_range() && !other.hides_range(),
         };
-        same_range && self.keyspace == other.keyspace && self.same_history(other)
+        same_range && self.keyspace == other.keyspace && self.same_lineage(other)
     }
 
     /// Whether `parent` can precede it in a chain. An upgrade may have hidden the range in between.
     pub(crate) fn extends(&self, parent: &Self) -> bool {
-        parent.at < self.at && (self.same_series(parent) || (self.hides_range() && self.same_history(parent)))
+        parent.at < self.at && (self.same_series(parent) || (self.hides_range() && self.same_lineage(parent)))
     }
 
     /// Whether it covers all keys of all keyspaces.

@@ -22,11 +22,11 @@ pub struct Period {
 }
 
 impl Period {
-    /// The period of the backups in the history of `newest`. Uses the period that a schedule recorded, or else
+    /// The period of the backups in the lineage of `newest`. Uses the period that a schedule recorded, or else
     /// estimates it from the backups' timestamps.
     pub fn of(catalog: &Catalog, newest: &BackupJob) -> Self {
         let jobs = catalog.complete().map(|backup| &backup.job);
-        let recent: Vec<_> = jobs.filter(|job| job.is_whole() && job.same_history(newest)).take(RECENT).collect();
+        let recent: Vec<_> = jobs.filter(|job| job.is_whole() && job.same_lineage(newest)).take(RECENT).collect();
         if let Some(ms) = recent.iter().find_map(|job| job.every_ms) {
             return Self { ms, is_known: true };
         }

@@ -5,7 +5,7 @@ use drover_client::{ClusterHistory, DEFAULT_KEYSPACE, Interval, Timestamp};
 use drover_guards::{self as guards, Guard};
 
 use crate::error::refuse;
-use crate::format::history::History;
+use crate::format::lineage::RecordedLineage;
 use crate::{Backup, BackupJob, Catalog, CreateOptions, Error, Holds, Id, Keyspace, Keyspaces, Result, State};
 
 /// Keeps the catalog small and the parts large, however many routes there are.
@@ -19,7 +19,7 @@ pub fn draft(catalog: &Catalog, id: Id, of: ClusterHistory, now: Timestamp, opti
     let since = known.map_or(now, |known| known.since);
     // A bounded range has one series, whether or not the operator names `default`.
     let keyspace = options.keyspace.clone().filter(|name| name != DEFAULT_KEYSPACE || range == Interval::all());
-    let history = of.id.is_some().then_some(History { of, since });
+    let history = of.id.is_some().then_some(RecordedLineage { of, since });
     BackupJob { keyspace, range, history, ..BackupJob::new(id, cluster, now) }
 }
 

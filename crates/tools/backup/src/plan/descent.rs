@@ -1,4 +1,4 @@
-//! What a restore changes in the history of its cluster (`docs/internals/design/0055-history.md`).
+//! What a restore changes in the lineage of its cluster (`docs/internals/design/0055-history.md`).
 
 use drover_client::{Ancestor, ClusterHistory, DEFAULT_KEYSPACE, Descent, Interval};
 
@@ -12,7 +12,7 @@ pub struct Record {
     pub ranges: Vec<(String, Interval)>,
 }
 
-/// Computes what the target cluster records in its history after restoring `pieces`. `own` is its history, and `found`
+/// Computes what the target cluster records in its lineage after restoring `pieces`. `own` is its lineage, and `found`
 /// its current keyspaces.
 pub fn of_restore(
     own: &ClusterHistory,

@@ -3,7 +3,7 @@
 use chrono::{DateTime, SecondsFormat};
 use drover_client::{DEFAULT_KEYSPACE, Timestamp};
 
-use super::history::choose;
+use super::lineage::choose;
 use crate::error::refuse;
 use crate::{Backup, Catalog, Id, Keyspaces, RestoreJob, RestoreOptions, Result, State};
 
@@ -31,7 +31,7 @@ pub fn new_job(
                 own.job.id
             );
         }
-        let fits = |other: &&Backup| other.job.same_history(source) && check(catalog, other, options).is_ok();
+        let fits = |other: &&Backup| other.job.same_lineage(source) && check(catalog, other, options).is_ok();
         backup = catalog.complete().find(fits).unwrap_or(backup);
     }
     check(catalog, backup, options)?;

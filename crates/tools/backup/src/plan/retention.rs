@@ -11,14 +11,14 @@ use crate::{BackupJob, Catalog, Id, Result, State};
 /// journal orders the removal of its facts before their addition. Older additions have long been compacted.
 const TOMBSTONES: usize = 1_000;
 
-/// What a prune retires. The newest complete backup of each series stays, unless its history is abandoned.
+/// What a prune retires. The newest complete backup of each series stays, unless its lineage is abandoned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Retention {
     /// Keep this many complete backups of each series. One that only closes a chain stays as long as the one before it.
     Last(u32),
     /// Keep the backups whose snapshot is at most `age` old.
     For { age: Duration, now_unix_ms: u64 },
-    /// End one unfinished backup or restore, or retire all backups of the history with this [`BackupJob::source`].
+    /// End one unfinished backup or restore, or retire all backups of the lineage with this [`BackupJob::source`].
     Abandon(Id),
 }
 
@@ -67,13 +67,13 @@ impl Retention {
 }
 
 impl Catalog {
-    /// The backups of a history that are not retired, oldest first.
+    /// The backups of a lineage that are not retired, oldest first.
     fn backups_of_source(&self, id: &Id) -> Result<Vec<Id>> {
         let source = id.to_string();
         let series = self.series();
-        // The backups from before an upgrade belong to the upgraded history, and not to its cluster's id.
+        // The backups from before an upgrade belong to the upgraded lineage, and not to its cluster's id.
         let is_selected = |job: &BackupJob| {
-            let owner = series.iter().find(|newest| newest.job.history.is_some() && newest.job.same_history(job));
+            let owner = series.iter().find(|newest| newest.job.history.is_some() && newest.job.same_lineage(job));
             owner.map_or(job, |newest| &newest.job).source() == source
         };
         let (own, others): (Vec<_>, Vec<_>) = self.backups().partition(|backup| is_selected(&backup.job));

@@ -101,7 +101,7 @@ impl Position {
 
     /// Whether the rows are those of `target`, or of a later backup that the repository no longer has.
     pub fn has(&self, target: &BackupJob) -> bool {
-        let reaches = |applied: &BackupJob| applied.same_history(target) && applied.at >= target.at;
+        let reaches = |applied: &BackupJob| applied.same_lineage(target) && applied.at >= target.at;
         self.partial.is_none() && self.applied.as_ref().is_some_and(reaches)
     }
 

@@ -43,7 +43,7 @@ const MANIFESTS_AT_ONCE: usize = 16;
 pub struct RestoreOptions {
     /// The backup, or the restore to resume. The default is the newest complete backup that has what is asked for.
     pub id: Option<Id>,
-    /// Without an id, the history or the cluster whose backups to use. The default is the one that has replaced all others.
+    /// Without an id, the lineage or the cluster whose backups to use. The default is the one that has replaced all others.
     pub source: Option<String>,
     /// The default is every keyspace of the backup, or `default` if there is a range.
     pub keyspace: Option<String>,

@@ -27,7 +27,7 @@ use self::claim::Claim;
 use crate::cluster::retry;
 use crate::error::refuse;
 use crate::plan::cadence::{Period, Poll};
-use crate::plan::history::follow;
+use crate::plan::lineage::follow;
 use crate::plan::standby::Position;
 use crate::{Backup, BackupJob, Catalog, Cluster, Connection, Result, Runner};
 
@@ -38,7 +38,7 @@ const PROMOTION_POLL: Duration = Duration::from_millis(500);
 pub struct Follower {
     runner: Runner,
     connection: Connection,
-    /// The history or cluster that the operator has chosen to follow.
+    /// The lineage or cluster that the operator has chosen to follow.
     source: Option<String>,
     claim: Option<Claim>,
     poll: Poll,

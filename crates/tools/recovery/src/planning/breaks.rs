@@ -3,8 +3,8 @@
 //! Disks that were restored from snapshots look intact, although the cluster went on after them. A client that has seen
 //! those later writes holds a timestamp above all that the survivors know.
 
-use drover_catalog::history::Break;
 use drover_catalog::keyspace::Keyspaces;
+use drover_catalog::lineage::Break;
 use drover_catalog::{Version, features};
 use drover_types::Timestamp;
 

@@ -1,4 +1,4 @@
-//! Several histories in one repository. `crates/tools/backup/src/tests/history.rs` has the other combinations.
+//! Several histories in one repository. `crates/tools/backup/src/tests/lineage.rs` has the other combinations.
 
 use super::*;
 

@@ -211,7 +211,7 @@ impl Fixture {
         })
         .await?;
         group.run().await;
-        if !group.has_history() {
+        if !group.has_raft_state() {
             group.initialize_voters(BTreeMap::from([(1, Node::new("127.0.0.1:1", ReplicaId(1)))])).await.unwrap();
         }
         let stop = CancellationToken::new();

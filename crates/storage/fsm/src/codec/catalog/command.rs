@@ -7,7 +7,7 @@ use drover_catalog::{
 };
 use drover_types::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId};
 use drover_wire::proto::storage::v1 as pb;
-use drover_wire::{decode_history_command, encode_history_command};
+use drover_wire::{decode_lineage_command, encode_lineage_command};
 use pb::catalog_command::Kind;
 use prost::Message;
 
@@ -113,7 +113,7 @@ fn encode_kind(kind: &CatalogCommandKind) -> Kind {
             Kind::Audit(pb::AuditCommand { action, subject, details })
         }
         CatalogCommandKind::Standby(command) => Kind::Standby(standby::encode_command(command)),
-        CatalogCommandKind::History(command) => Kind::History(encode_history_command(command)),
+        CatalogCommandKind::Lineage(command) => Kind::History(encode_lineage_command(command)),
         CatalogCommandKind::LeaderZones(zones) => Kind::LeaderZones(pb::LeaderZones { zones: zones.clone() }),
         CatalogCommandKind::StopWrites(stopped) => Kind::StopWrites(*stopped),
     }
@@ -192,7 +192,7 @@ fn decode_kind(kind: Kind) -> Result<CatalogCommandKind, String> {
         }
         Kind::Standby(command) => CatalogCommandKind::Standby(standby::decode_command(command)?),
         Kind::History(command) => {
-            CatalogCommandKind::History(decode_history_command(command).map_err(|error| error.to_string())?)
+            CatalogCommandKind::Lineage(decode_lineage_command(command).map_err(|error| error.to_string())?)
         }
         Kind::LeaderZones(pb::LeaderZones { zones }) => CatalogCommandKind::LeaderZones(zones),
         Kind::StopWrites(stopped) => CatalogCommandKind::StopWrites(stopped),
@@ -345,8 +345,8 @@ mod tests {
 
     #[test]
     fn a_history_and_its_commands_keep_their_bytes() {
-        use drover_catalog::history::{Ancestor, Break, Descent, HistoryCommand, HistoryId, Lineage};
         use drover_catalog::keyspace::Keyspaces;
+        use drover_catalog::lineage::{Ancestor, Break, Descent, HistoryId, Lineage, LineageCommand};
         use drover_types::{ClusterId, Interval, KeyspaceId};
 
         let ts = crate::state::tests::ts;
@@ -385,13 +385,13 @@ mod tests {
         assert_eq!(drover_wire::encode_lineage(&Lineage::default()), None);
 
         let descend =
-            HistoryCommand::Descend { ancestors, ranges: vec![("k".into(), Interval::all())], follower: Some(7) };
+            LineageCommand::Descend { ancestors, ranges: vec![("k".into(), Interval::all())], follower: Some(7) };
         for (command, golden) in [
-            (HistoryCommand::Identify(id), "\x0a\x20#".to_owned()),
+            (LineageCommand::Identify(id), "\x0a\x20#".to_owned()),
             (descend, format!("\x12\x31\x0a{ancestor}\x12\x05\x0a\x01k\x12\x00\x18\x07")),
-            (HistoryCommand::Enforced { version, at: ts(6) }, "\x1a\x04\x08\x03\x10\x06".to_owned()),
+            (LineageCommand::Enforced { version, at: ts(6) }, "\x1a\x04\x08\x03\x10\x06".to_owned()),
         ] {
-            assert_command(CatalogCommandKind::History(command), 110, &bytes(&golden));
+            assert_command(CatalogCommandKind::Lineage(command), 110, &bytes(&golden));
         }
     }
 

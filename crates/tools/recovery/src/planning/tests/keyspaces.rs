@@ -86,7 +86,7 @@ fn the_timestamp_step_outlives_the_catalog() {
 
 #[test]
 fn a_recovery_records_its_descent_and_the_breaks_outlive_the_catalog() {
-    use drover_catalog::history::{Break, Descent};
+    use drover_catalog::lineage::{Break, Descent};
     let oldest = Timestamp::from_raw(1 << 60);
     let breaks = vec![Break::of_all_keys(CatalogVersion(8), oldest)];
     let plan = plan(&[survivor(map(9, 1, Complete).with_breaks(breaks.clone()), "liI")], OPTIONS).unwrap();
@@ -103,7 +103,7 @@ fn a_recovery_records_its_descent_and_the_breaks_outlive_the_catalog() {
 
 #[test]
 fn a_recovery_refuses_what_no_survivor_can_have_issued_as_far_as_the_cluster_version_allows() {
-    use drover_catalog::history::Break;
+    use drover_catalog::lineage::Break;
     let ms = |ms: u64| Timestamp::from_raw(ms << 16);
     let recover = |cluster_version, keyspaces| {
         let catalog = Some(CatalogSummary { cluster_version, ..Default::default() });

@@ -2,7 +2,10 @@
 //!
 //! A configuration file can give two clusters the same id, and a timestamp looks valid on any cluster. So each newly
 //! founded cluster gets a random [`HistoryId`], and lists its [`Ancestor`]s. For keys whose rows came from another
-//! history, a [`Break`] refuses reads at older timestamps, which that history may have issued.
+//! lineage, a [`Break`] refuses reads at older timestamps, which that lineage may have issued.
+//!
+//! The code calls this a *lineage*, and keeps *history* for the old versions of keys. Users know a lineage as the
+//! cluster's history, so the public types [`ClusterHistory`] and [`HistoryId`] have that name.
 
 use std::str::FromStr;
 
@@ -17,7 +20,7 @@ pub const MAX_ANCESTORS: usize = 32;
 /// The most ranges and held timestamps in all breaks. A restore of every keyspace fits several times.
 const MAX_BREAK_ITEMS: usize = 4 * MAX_KEYSPACES;
 
-/// How a history came from an ancestor.
+/// How a lineage came from an ancestor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Descent {
     /// At least one step was a restore, which may be a drill beside the running ancestor.
@@ -51,7 +54,7 @@ impl FromStr for Descent {
     }
 }
 
-/// A history whose data a cluster has taken over.
+/// A lineage whose data a cluster has taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ancestor {
     /// Its cluster id.
@@ -76,7 +79,7 @@ pub struct ClusterHistory {
 }
 
 impl ClusterHistory {
-    /// The history of a cluster or a backup from before cluster version 0.8.
+    /// The lineage of a cluster or a backup from before cluster version 0.8.
     pub fn unknown(cluster: ClusterId) -> Self {
         Self { cluster, id: None, ancestors: Vec::new() }
     }
@@ -91,16 +94,16 @@ impl ClusterHistory {
         self.entries_for(other).next()
     }
 
-    /// Whether this history is `other`, or has replaced it. A restore replaces nothing.
+    /// Whether this lineage is `other`, or has replaced it. A restore replaces nothing.
     pub fn continues(&self, other: &Self) -> bool {
         self.is(other) || self.entries_for(other).any(|ancestor| ancestor.descent != Descent::Restore)
     }
 
     /// The ancestor entries that match `other`, newest first.
     ///
-    /// An entry without a history id can match a history that has one: the ancestor may have got its id after the
+    /// An entry without a history id can match a lineage that has one: the ancestor may have got its id after the
     /// backup, or a recovery may have lost the catalog that held it. Such an entry does not match if the list names a
-    /// different founding of that cluster, or if `other` descends from this history.
+    /// different founding of that cluster, or if `other` descends from this lineage.
     fn entries_for<'a>(&'a self, other: &Self) -> impl Iterator<Item = &'a Ancestor> + use<'a> {
         let cluster = other.cluster;
         let id = other.id;
@@ -114,7 +117,7 @@ impl ClusterHistory {
         })
     }
 
-    /// The ancestors of a history that takes over this one's data up to `until`.
+    /// The ancestors of a lineage that takes over this one's data up to `until`.
     pub fn bequeath(&self, descent: Descent, until: Timestamp) -> Vec<Ancestor> {
         let inherit = |old: &Ancestor| match (descent, old.descent) {
             (Descent::Restore, _) | (_, Descent::Upgrade) => Ancestor { descent, ..*old },
@@ -125,7 +128,7 @@ impl ClusterHistory {
     }
 }
 
-/// Keys whose rows came from another history, so that its timestamps may not describe them.
+/// Keys whose rows came from another lineage, so that its timestamps may not describe them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Break {
     /// The map version that added it.
@@ -159,10 +162,10 @@ impl Break {
     }
 }
 
-/// The history as the catalog stores it. It omits the cluster id, which the catalog does not know.
+/// The lineage as the catalog stores it. It omits the cluster id, which the catalog does not know.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineage {
-    /// The history id. Generated at random when the history is first read.
+    /// The history id. Generated at random when the lineage is first read.
     pub id: Option<HistoryId>,
     /// A random secret for encrypting the key bounds of backups. No backup contains it. Absent until a backup first
     /// needs it.
@@ -176,8 +179,8 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// The history of the cluster that stores this.
-    pub fn history(&self, cluster: ClusterId) -> ClusterHistory {
+    /// The lineage of the cluster that stores this.
+    pub fn of_cluster(&self, cluster: ClusterId) -> ClusterHistory {
         let upgrade = self.upgraded_at.map(|until| Ancestor { cluster, id: None, descent: Descent::Upgrade, until });
         ClusterHistory { cluster, id: self.id, ancestors: self.ancestors.iter().copied().chain(upgrade).collect() }
     }
@@ -203,7 +206,7 @@ impl Lineage {
 
 /// Changes the [`Lineage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HistoryCommand {
+pub enum LineageCommand {
     /// Sets the id, unless there is one.
     Identify(HistoryId),
     /// Sets the backups' secret, unless there is one.
@@ -220,7 +223,7 @@ pub enum HistoryCommand {
     Enforced { version: CatalogVersion, at: Timestamp },
 }
 
-impl HistoryCommand {
+impl LineageCommand {
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         let Self::Descend { ancestors, ranges, follower } = self else { return Ok(()) };
         let descent = if follower.is_some() { Descent::Promotion } else { Descent::Restore };

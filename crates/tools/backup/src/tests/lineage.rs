@@ -1,8 +1,8 @@
 use drover_client::ClusterId;
 
 use super::*;
-use crate::format::history::History;
-use crate::plan::history::{choose, follow};
+use crate::format::lineage::RecordedLineage;
+use crate::plan::lineage::{choose, follow};
 
 fn site(history: ClusterHistory) -> Model {
     let site = Model::starting_at(LATER_MS / 2);
@@ -69,7 +69,7 @@ async fn an_abandoned_history_is_deleted_whole_unless_it_is_the_only_one() {
     assert_fails(world.restored(RestoreOptions::default()).await, "choose one with");
     assert_fails(world.repository().await.prune(&abandon(first.source()), None).await, "no backup or restore");
 
-    // A damaged history can go too.
+    // A damaged lineage can go too.
     let repository = world.repository().await;
     repository.delete(&second.id, repository.files(&second.id).await.unwrap().into_keys().collect()).await.unwrap();
     assert_eq!(world.prune(abandon(second.source())).await.retired, [first.id, second.id]);
@@ -121,7 +121,7 @@ fn backups(names: &str) -> (Catalog, Vec<BackupJob>) {
         let of = history(name);
         let since = ts(names.find(name).unwrap() as u64);
         let job = BackupJob::new(format!("{name}{index}").parse().unwrap(), of.cluster.to_string(), ts(index as u64));
-        BackupJob { history: of.id.is_some().then_some(History { of, since }), ..job }
+        BackupJob { history: of.id.is_some().then_some(RecordedLineage { of, since }), ..job }
     };
     let jobs: Vec<_> = names.char_indices().map(job).collect();
     (Catalog::of_complete(&jobs), jobs)
@@ -168,7 +168,7 @@ fn a_standby_follows_its_history_and_its_successor_and_stops_for_any_other() {
         ("uf", 0, stopped), ("af", 0, stopped), ("ux", 0, stopped), ("ud", 0, stopped), ("upq", 0, stopped),
         ("ufs", 0, stopped), ("ue", 0, stopped), ("uue", 1, stopped), ("uur", 1, stopped),
         ("fv", 0, stopped),
-        // Both clusters still take backups, so the standby stays with its history and warns.
+        // Both clusters still take backups, so the standby stays with its lineage and warns.
         ("udu", 0, "u2!"), ("udud", 0, "u2!"), ("upu", 1, "p1!"),
     ];
     for (names, applied, expected) in cases {

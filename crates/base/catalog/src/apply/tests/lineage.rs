@@ -2,8 +2,8 @@ use drover_types::{ClusterId, Interval, KeyspaceId};
 
 use super::*;
 use crate::features;
-use crate::history::Descent::{self, Promotion, Recovery, Restore, Upgrade};
-use crate::history::{ClusterHistory, HistoryCommand, HistoryId, Lineage, MAX_ANCESTORS};
+use crate::lineage::Descent::{self, Promotion, Recovery, Restore, Upgrade};
+use crate::lineage::{ClusterHistory, HistoryId, Lineage, LineageCommand, MAX_ANCESTORS};
 use crate::standby::StandbyStep;
 
 fn ts(raw: u64) -> Timestamp {
@@ -21,7 +21,7 @@ fn child(parent: &ClusterHistory, descent: Descent, cluster: u8, id: u8) -> Clus
 fn descend(parent: &ClusterHistory, follower: Option<u64>, ranges: &[&str]) -> Kind {
     let ancestors = parent.bequeath(if follower.is_some() { Promotion } else { Restore }, ts(5));
     let ranges = ranges.iter().map(|name| ((*name).to_owned(), Interval::all())).collect();
-    Kind::History(HistoryCommand::Descend { ancestors, ranges, follower })
+    Kind::Lineage(LineageCommand::Descend { ancestors, ranges, follower })
 }
 
 impl World {
@@ -30,7 +30,7 @@ impl World {
     }
 
     fn identify(&mut self, id: u8) -> bool {
-        self.operate(Kind::History(HistoryCommand::Identify(HistoryId([id; 16]))))
+        self.operate(Kind::Lineage(LineageCommand::Identify(HistoryId([id; 16]))))
     }
 
     fn oldest(&self) -> Vec<u64> {
@@ -81,7 +81,7 @@ fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
     let old = Version::new(0, 7);
     let mut new = World::at_version(features::HISTORY_IDS);
     assert!(new.identify(1) && new.identify(2));
-    assert_eq!(new.lineage().history(cluster), founded(1, 1));
+    assert_eq!(new.lineage().of_cluster(cluster), founded(1, 1));
     assert!(!founded(1, 1).continues(&ClusterHistory::unknown(cluster)));
 
     let mut world = World::at_version(old);
@@ -89,7 +89,7 @@ fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
     world.register_all(1..=3, features::HISTORY_IDS);
     world.stabilize();
     assert!(world.identify(1));
-    let upgraded = world.lineage().history(cluster);
+    let upgraded = world.lineage().of_cluster(cluster);
     assert_eq!(upgraded.descent_from(&ClusterHistory::unknown(cluster)).map(|one| one.descent), Some(Upgrade));
     // A standby may have got its last backup before the source's upgrade.
     let promoted = child(&ClusterHistory::unknown(cluster), Promotion, 2, 2);
@@ -113,7 +113,7 @@ fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
     assert!(world.operate(descend(&founded(1, 1), None, &["default"])));
     assert_eq!(world.lineage().ancestors, first.ancestors);
 
-    let enforced = |version, at| Kind::History(HistoryCommand::Enforced { version, at: ts(at) });
+    let enforced = |version, at| Kind::Lineage(LineageCommand::Enforced { version, at: ts(at) });
     let second = world.version();
     assert!(world.operate(enforced(version, 20)) && world.operate(enforced(version, 30)));
     assert_eq!(world.oldest(), [20, u64::MAX]);

@@ -27,7 +27,7 @@ const MAX_UNSCANNED: usize = 4096;
 
 /// Never returns.
 pub(crate) async fn run(node: &Node) {
-    let feed = async {
+    let watcher = async {
         loop {
             node.tracking.wanted.notified().await;
             while let Err(error) = Box::pin(follow(node)).await {
@@ -41,7 +41,7 @@ pub(crate) async fn run(node: &Node) {
             }
         }
     };
-    tokio::join!(feed, redirect::expire_leases(node));
+    tokio::join!(watcher, redirect::expire_leases(node));
 }
 
 /// Runs one epoch. Succeeds when no tracker is left.
@@ -84,7 +84,7 @@ pub(super) async fn timestamp(node: &Node) -> Result<Timestamp> {
     Ok(store.attachment().background().next_timestamp(None).await?)
 }
 
-/// Checks that the feed keeps up with the cluster's time, and that the trackers keep their grants.
+/// Checks that the watcher keeps up with the cluster's time, and that the trackers keep their grants.
 async fn supervise(node: &Node) -> Result<()> {
     while !stop_if_unused(node) {
         let catching_up = async {

@@ -1,10 +1,10 @@
-//! Refuses the clients of another history, and tells them if this cluster has replaced theirs (`docs/using/failover.md`).
+//! Refuses the clients of another lineage, and tells them if this cluster has replaced theirs (`docs/using/failover.md`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::features;
-use drover_catalog::history::{ClusterHistory, Descent};
+use drover_catalog::lineage::{ClusterHistory, Descent};
 use drover_front::{Front, source};
 use drover_types::{ClusterId, Error, GroupId, Reason};
 use drover_wire::{CLUSTER_HEADER, HISTORY_HEADER, NO_HISTORY_ID, SUCCESSOR_HEADER, error_to_status};
@@ -17,26 +17,26 @@ use super::lineage;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The read timeout for [`STATUS_CALLS`]. Operators use them when the catalog is unavailable, so they proceed even if
-/// the history cannot be read.
+/// the lineage cannot be read.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const STATUS_CALLS: [&str; 4] =
     ["/drover.v1.Cluster/Get", "/drover.v1.Cluster/WatchTopology", "/drover.v1.Diagnostics/", "/drover.v1.Activity/"];
 /// The time between reads while the catalog is unavailable, or the cluster is below version 0.8.
 const POLL: Duration = Duration::from_secs(2);
 
-/// Keeps [`Front::history`] current, so that clients are admitted while the catalog is unavailable. Never returns.
+/// Keeps [`Front::lineage`] current, so that clients are admitted while the catalog is unavailable. Never returns.
 pub(crate) async fn follow(front: Arc<Front>, cluster: ClusterId) {
     let routes = front.coordinator().routes();
-    // Only a restore or a promotion changes a history that has an id, and each adds a break.
+    // Only a restore or a promotion changes a lineage that has an id, and each adds a break.
     let last_break = || routes.current().keyspaces().breaks().last().map(|last| last.version);
     let mut versions = routes.versions();
     loop {
         let seen = last_break();
-        let Some(history) = read(&front, cluster, READ_TIMEOUT).await.ok().filter(|read| read.id.is_some()) else {
+        let Some(lineage) = read(&front, cluster, READ_TIMEOUT).await.ok().filter(|read| read.id.is_some()) else {
             tokio::time::sleep(POLL).await;
             continue;
         };
-        *front.history().write() = Some(history);
+        *front.lineage().write() = Some(lineage);
         while last_break() == seen {
             versions.changed().await.expect("the front keeps the route cache");
         }
@@ -44,35 +44,35 @@ pub(crate) async fn follow(front: Arc<Front>, cluster: ClusterId) {
 }
 
 async fn read(front: &Front, cluster: ClusterId, timeout: Duration) -> Result<Arc<ClusterHistory>, Error> {
-    let history = Arc::new(lineage::read(front, cluster, Instant::now() + timeout).boxed().await?);
-    // Only `follow` may replace a cached history that has an id. A read made for a client's call may be older than the
+    let lineage = Arc::new(lineage::read(front, cluster, Instant::now() + timeout).boxed().await?);
+    // Only `follow` may replace a cached lineage that has an id. A read made for a client's call may be older than the
     // one that `follow` cached.
-    let mut cached = front.history().write();
+    let mut cached = front.lineage().write();
     if cached.as_ref().is_none_or(|cached| cached.id.is_none()) {
-        *cached = Some(Arc::clone(&history));
+        *cached = Some(Arc::clone(&lineage));
     }
-    Ok(history)
+    Ok(lineage)
 }
 
-/// The history in this node's replica of the catalog, which needs no leader.
+/// The lineage in this node's replica of the catalog, which needs no leader.
 fn local(front: &Front, cluster: ClusterId) -> Option<ClusterHistory> {
     let group = front.coordinator().dispatcher().directory().running(GroupId::DEFAULT)?;
     let catalog = Arc::clone(&group.fsm().catalog().borrow());
     if catalog.meta()?.cluster_version? < features::HISTORY_IDS {
         return Some(ClusterHistory::unknown(cluster));
     }
-    Some(catalog.keyspace_registry()?.lineage.history(cluster)).filter(|history| history.id.is_some())
+    Some(catalog.keyspace_registry()?.lineage.of_cluster(cluster)).filter(|lineage| lineage.id.is_some())
 }
 
 /// What a client of this cluster sends as [`HISTORY_HEADER`], or nothing if the node cannot tell yet.
 pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
-    let cached = front.history().read().as_ref().and_then(|cached| cached.id);
+    let cached = front.lineage().read().as_ref().and_then(|cached| cached.id);
     if let Some(id) = cached {
         return id.to_string();
     }
     let id = match source::read_version(front.coordinator(), Instant::now() + STATUS_TIMEOUT).boxed().await {
         Ok(Some(version)) if version < features::HISTORY_IDS => return NO_HISTORY_ID.to_owned(),
-        Ok(Some(_)) => read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|history| history.id),
+        Ok(Some(_)) => read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|lineage| lineage.id),
         // Send nothing while the version is unknown. A new cluster has no version at first and gets its id without an
         // upgrade, so it would later refuse a client that sends `NO_HISTORY_ID`.
         Ok(None) | Err(_) => None,
@@ -80,7 +80,7 @@ pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
     id.map_or_else(String::new, |id| id.to_string())
 }
 
-/// Refuses a call whose metadata names another cluster or another history.
+/// Refuses a call whose metadata names another cluster or another lineage.
 pub(crate) async fn check(front: &Front, cluster: ClusterId, path: &str, headers: &HeaderMap) -> Result<(), Status> {
     let same_cluster = check_cluster_header(cluster, headers);
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
@@ -88,9 +88,9 @@ pub(crate) async fn check(front: &Front, cluster: ClusterId, path: &str, headers
         return same_cluster;
     };
     let named = ClusterHistory { id: id.parse().ok(), ..ClusterHistory::unknown(named) };
-    // Ignore a cached history without an id if the client sends one. The client may have learned from another node that
+    // Ignore a cached lineage without an id if the client sends one. The client may have learned from another node that
     // an upgrade has given the cluster its id.
-    let cached = front.history().read().clone().filter(|own| own.id.is_some() || named.id.is_none());
+    let cached = front.lineage().read().clone().filter(|own| own.id.is_some() || named.id.is_none());
     let is_status = || STATUS_CALLS.iter().any(|call| path.starts_with(call));
     let own = match cached {
         Some(own) => own,
@@ -130,7 +130,7 @@ fn admit(own: &ClusterHistory, named: &ClusterHistory) -> Result<(), Status> {
 
 #[cfg(test)]
 mod tests {
-    use drover_catalog::history::{HistoryId, Lineage};
+    use drover_catalog::lineage::{HistoryId, Lineage};
     use drover_types::Timestamp;
 
     use super::*;
@@ -156,7 +156,7 @@ mod tests {
         };
         let old = ClusterHistory::unknown(ClusterId([1; 16]));
         let upgrade = Lineage { id: founded(1, 1).id, upgraded_at: Some(Timestamp::ZERO), ..Lineage::default() };
-        let first = upgrade.history(old.cluster);
+        let first = upgrade.of_cluster(old.cluster);
         let second = heir(&first, Descent::Promotion, 2, 2);
         let back = heir(&second, Descent::Promotion, 1, 3);
         let drill = heir(&first, Descent::Restore, 4, 4);

@@ -1,4 +1,4 @@
-//! Commands on a cluster's history.
+//! Commands on a cluster's lineage.
 
 use std::sync::Arc;
 
@@ -7,20 +7,20 @@ use drover_types::{Interval, KeyspaceId, Timestamp};
 use super::keyspaces::refuse;
 use super::{AuditNote, Decision, Evaluator};
 use crate::catalog::Contents;
-use crate::history::{Ancestor, HistoryCommand, MAX_ANCESTORS};
 use crate::keyspace::{DEFAULT, Registry};
+use crate::lineage::{Ancestor, LineageCommand, MAX_ANCESTORS};
 use crate::{CatalogChange, CatalogRefusal, CatalogRow, Version, features};
 
 impl Evaluator<'_> {
-    pub(super) fn history(&self, command: &HistoryCommand) -> Result<Decision, CatalogRefusal> {
+    pub(super) fn change_lineage(&self, command: &LineageCommand) -> Result<Decision, CatalogRefusal> {
         let mut registry = self.contents.keyspaces.registry();
         let mut note = None;
         match command {
-            HistoryCommand::Identify(id) => registry.lineage.id = registry.lineage.id.or(Some(*id)),
-            HistoryCommand::DrawSecret(secret) => {
+            LineageCommand::Identify(id) => registry.lineage.id = registry.lineage.id.or(Some(*id)),
+            LineageCommand::DrawSecret(secret) => {
                 registry.lineage.backup_secret.get_or_insert(*secret);
             }
-            HistoryCommand::Descend { ancestors, ranges, follower } => {
+            LineageCommand::Descend { ancestors, ranges, follower } => {
                 if *follower != self.contents.keyspaces.fence().map(|fence| fence.epoch) {
                     return refuse(
                         "only the current writer records a descent (see `drover standby status`)".to_owned(),
@@ -33,7 +33,7 @@ impl Evaluator<'_> {
                 };
                 note = Some(AuditNote { action: "descend", subject: "cluster".to_owned(), details });
             }
-            HistoryCommand::Enforced { version, at } => {
+            LineageCommand::Enforced { version, at } => {
                 // The breaks stay in order even if the report of a deposed driver arrives late.
                 let breaks = &mut registry.lineage.breaks;
                 let at = breaks.iter().filter(|one| !one.is_pending()).fold(*at, |at, one| at.max(one.oldest));
@@ -57,7 +57,7 @@ impl Evaluator<'_> {
         let is_standby = self.contents.keyspaces.standby().is_some();
         // A cluster that takes the data of its own descendant must not become its own ancestor. After a restore it
         // keeps its history id, which its running clients send, and cuts the ancestor list there. A standby gets a new
-        // id instead, or each of the two histories would claim to have replaced the other.
+        // id instead, or each of the two lineages would claim to have replaced the other.
         let own = ancestors.iter().position(|ancestor| ancestor.id.is_some() && ancestor.id == lineage.id);
         let ancestors = &ancestors[..own.filter(|_| !is_standby).unwrap_or(ancestors.len())];
         lineage.id.take_if(|_| is_standby && own.is_some());

@@ -1,8 +1,8 @@
 //! Which cluster's backups a restore or a standby uses, if a repository has those of several.
 //!
-//! A history is *replaced* when a promotion or a recovery took over the data of its last backup, and began its own
-//! backups after that one. A history that kept taking backups is not replaced: it has writes that the descendant lacks.
-//! If several histories remain, the operator must choose, because the newest backup may come from a restore drill, or
+//! A lineage is *replaced* when a promotion or a recovery took over the data of its last backup, and began its own
+//! backups after that one. A lineage that kept taking backups is not replaced: it has writes that the descendant lacks.
+//! If several lineages remain, the operator must choose, because the newest backup may come from a restore drill, or
 //! from a newly founded, empty cluster.
 
 use bytesize::ByteSize;
@@ -12,7 +12,7 @@ use super::restore::dated;
 use crate::error::refuse;
 use crate::{Backup, BackupJob, Catalog, Result};
 
-/// The complete backups of one history.
+/// The complete backups of one lineage.
 #[derive(Clone, Copy)]
 struct Line<'a> {
     newest: &'a Backup,
@@ -20,18 +20,18 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
-    /// When this history's first backup was taken. If pruning has erased that, the earliest time still known.
+    /// When this lineage's first backup was taken. If pruning has erased that, the earliest time still known.
     fn began(self) -> Timestamp {
         self.newest.job.history.as_ref().map_or(self.oldest, |history| history.since.min(self.oldest))
     }
 }
 
-/// Groups `backups` by history, newest first. `source` selects one history by its id, or all histories of a cluster by
+/// Groups `backups` by lineage, newest first. `source` selects one lineage by its id, or all lineages of a cluster by
 /// the cluster id.
 fn lines<'a>(backups: impl Iterator<Item = &'a Backup>, source: Option<&str>) -> Vec<Line<'a>> {
     let mut lines: Vec<Line<'a>> = Vec::new();
     for backup in backups {
-        match lines.iter_mut().find(|line| line.newest.job.same_history(&backup.job)) {
+        match lines.iter_mut().find(|line| line.newest.job.same_lineage(&backup.job)) {
             Some(line) => line.oldest = backup.job.at,
             None => lines.push(Line { newest: backup, oldest: backup.job.at }),
         }
@@ -50,7 +50,7 @@ fn not_replaced<'a>(lines: &[Line<'a>]) -> Vec<Line<'a>> {
     if left.is_empty() { lines.to_vec() } else { left }
 }
 
-/// The flag that chooses each history, with the size of its newest chain.
+/// The flag that chooses each lineage, with the size of its newest chain.
 fn choices(catalog: &Catalog, lines: &[Line<'_>]) -> String {
     let choice = |Line { newest: Backup { job, .. }, .. }: &Line<'_>| {
         let summaries = catalog.chain(&job.id).unwrap_or_default().into_iter().filter_map(|link| link.summary);
@@ -80,7 +80,7 @@ fn only<'a>(catalog: &Catalog, lines: &[Line<'a>], what: &str, source: Option<&s
     }
 }
 
-/// The newest complete backup of the history that a restore uses.
+/// The newest complete backup of the lineage that a restore uses.
 pub fn choose<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Backup> {
     only(catalog, &lines(catalog.complete(), source), "backup", source).map(|line| line.newest)
 }
@@ -89,7 +89,7 @@ pub fn choose<'a>(catalog: &'a Catalog, source: Option<&str>) -> Result<&'a Back
 /// repository. An error says why the standby cannot follow. `applied` is the last backup that it applied; if there is
 /// none, `begun` names the cluster whose backup it has started to apply.
 ///
-/// The standby switches automatically to a history that has replaced its own.
+/// The standby switches automatically to a lineage that has replaced its own.
 pub fn follow<'a>(
     catalog: &'a Catalog,
     source: Option<&str>,
@@ -98,7 +98,7 @@ pub fn follow<'a>(
 ) -> Result<(&'a Backup, Option<String>)> {
     let of = |source| lines(catalog.complete().filter(|backup| backup.job.is_whole()), source);
     let lines = of(source);
-    // Passing the applied backup's cluster id as `source` does not select a later history that reuses that id.
+    // Passing the applied backup's cluster id as `source` does not select a later lineage that reuses that id.
     let is_chosen = |applied: &BackupJob| {
         source
             .is_some_and(|source| source != applied.cluster || lines.iter().any(|it| it.newest.job.source() == source))
@@ -107,11 +107,11 @@ pub fn follow<'a>(
         Some(applied) => applied,
         None => &only(catalog, &of(source.or(begun)), "backup of all keys", source.or(begun))?.newest.job,
     };
-    let own = lines.iter().find(|line| line.newest.job.same_history(last)).copied();
+    let own = lines.iter().find(|line| line.newest.job.same_lineage(last)).copied();
     let last = own.map_or(last, |own| &own.newest.job);
     let mut others = not_replaced(&lines);
     others.retain(|Line { newest, .. }| {
-        !newest.job.same_history(last) && own.is_none_or(|own| newest.job.at > own.oldest)
+        !newest.job.same_lineage(last) && own.is_none_or(|own| newest.job.at > own.oldest)
     });
     let all = || choices(catalog, &Vec::from_iter(own.into_iter().chain(others.iter().copied())));
     match (own, &others[..]) {

@@ -48,10 +48,10 @@ type RoundResult = BoxFuture<'static, Result<Arc<Page>, Error>>;
 /// A round in flight. It is cancelled when its last watcher drops it.
 pub(super) type SharedRound = Shared<RoundResult>;
 
-pub(super) struct Feed {
+pub(super) struct Broadcast {
     pub spec: WatchSpec,
     pub topic: Topic,
-    /// Offsets the ticks at which the hub refreshes the feed.
+    /// Offsets the ticks at which the hub refreshes the broadcast.
     pub phase: u64,
     /// An issued timestamp that the watchers should reach.
     pub target: watch::Sender<Timestamp>,
@@ -67,7 +67,7 @@ struct Rounds {
     through: Timestamp,
 }
 
-impl Feed {
+impl Broadcast {
     pub(super) fn new(spec: WatchSpec, phase: u64) -> Self {
         let (target, rounds) = Default::default();
         Self { topic: spec.topic(), spec, phase, target, must_subscribe: true.into(), rounds }
@@ -94,7 +94,7 @@ impl Feed {
             through = rounds.through;
         }
         rounds.through = rounds.through.max(through);
-        let round = Round { hub: Arc::clone(hub), feed: Arc::clone(self), from: from.clone(), through, size };
+        let round = Round { hub: Arc::clone(hub), broadcast: Arc::clone(self), from: from.clone(), through, size };
         // In its own task, a round wakes its watchers only once, and runs while they wait for their streams.
         let running = async move {
             AbortOnDropHandle::new(tokio::spawn(round.run())).await.unwrap_or_else(|error| {

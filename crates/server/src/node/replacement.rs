@@ -21,14 +21,14 @@ const MAX_IDLE: Duration = Duration::from_secs(15);
 
 /// Wraps a node's readiness checks, and adds the check for its predecessor's replicas.
 #[derive(Clone)]
-pub(super) struct Succession<R> {
+pub(super) struct ReplacementReadiness<R> {
     checks: R,
     view: NodeView,
     /// Whether the planner is unable to repair. `drover health` says why.
     is_stuck: Arc<AtomicBool>,
 }
 
-impl<R> Succession<R> {
+impl<R> ReplacementReadiness<R> {
     pub fn new(checks: R, view: NodeView) -> Self {
         Self { checks, view, is_stuck: Arc::default() }
     }
@@ -57,7 +57,7 @@ impl<R> Succession<R> {
     }
 }
 
-impl<R: Readiness> Readiness for Succession<R> {
+impl<R: Readiness> Readiness for ReplacementReadiness<R> {
     fn checks(&self) -> Vec<Check> {
         let mut checks = self.checks.checks();
         let topology = self.view.topology.current();

@@ -15,7 +15,7 @@ use crate::Node;
 
 const BACKOFF: Duration = Duration::from_millis(200);
 
-pub(super) struct Feed {
+pub(super) struct Watcher {
     pub store: Arc<Store>,
     database: u8,
     /// All messages up to this timestamp are in the inboxes. It is `None` until the watch has started.
@@ -23,8 +23,8 @@ pub(super) struct Feed {
     wants_progress: Arc<Notify>,
 }
 
-impl Feed {
-    /// Without `after`, the feed starts at the current time.
+impl Watcher {
+    /// Without `after`, the watcher starts at the current time.
     pub fn new(database: u8, store: Arc<Store>, after: Option<Timestamp>) -> Arc<Self> {
         let resolved = watch::Sender::new(Ok(after));
         Arc::new(Self { store, database, resolved, wants_progress: Arc::default() })
@@ -49,7 +49,7 @@ impl Feed {
         }
     }
 
-    /// Delivers messages until the feed fails. It then disconnects all subscribers, because they may have missed some.
+    /// Delivers messages until the watcher fails. It then disconnects all subscribers, because they may have missed some.
     pub async fn run(self: Arc<Self>, node: Arc<Node>) {
         let error = tokio::select! {
             error = self.follow(&node) => error,
@@ -58,8 +58,8 @@ impl Feed {
                 "a database was detached or dropped; nothing was changed; subscribe again",
             ),
         };
-        // Mark the feed as failed first, so that a subscriber that registers too late to be disconnected gets a new
-        // feed.
+        // Mark the watcher as failed first, so that a subscriber that registers too late to be disconnected gets a new
+        // watcher.
         self.resolved.send_modify(|resolved| *resolved = Err(error.clone()));
         node.pubsub.registry.read().inboxes().for_each(|inbox| inbox.fail(&error.message));
     }
