@@ -6,6 +6,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+pub(crate) use reader::MAX_MAPS;
 use reader::{Shape, read};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::value::RawValue;

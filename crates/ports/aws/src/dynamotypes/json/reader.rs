@@ -17,7 +17,7 @@ use crate::dynamotypes::{Item, MAX_ITEM_BYTES, Value};
 
 /// As many maps as fit in an item. A map takes over a hundred times its size in memory, so the larger size limit of
 /// expression values must not allow more.
-const MAX_MAPS: usize = MAX_ITEM_BYTES / CONTAINER_BYTES + 1;
+pub(crate) const MAX_MAPS: usize = MAX_ITEM_BYTES / CONTAINER_BYTES + 1;
 
 pub(super) fn read<'de>(input: impl Deserializer<'de>, shape: Shape, max_bytes: usize) -> Result<Value, Error> {
     let state =

@@ -94,3 +94,13 @@ fn invalid_parameters_say_what_is_wrong() {
     assert_refused(legacy::projection(&["a", "b", "a"]), "Duplicate");
     assert_refused(legacy::projection(&[""]), "Empty attribute name");
 }
+
+#[test]
+fn the_values_of_a_parameter_share_one_limit_of_maps() {
+    let list = vec![r#"{"M":{}}"#; crate::dynamotypes::json::MAX_MAPS / 2 + 1].join(",");
+    let member = format!(r#"{{"Value":{{"L":[{list}]}}}}"#);
+    assert!(legacy::condition(&format!(r#"{{"a":{member}}}"#), Join::And).is_ok());
+    let both = format!(r#"{{"a":{member},"b":{member}}}"#);
+    assert_refused(legacy::condition(&both, Join::And), "more maps");
+    assert_refused(legacy::update(&both), "more maps");
+}

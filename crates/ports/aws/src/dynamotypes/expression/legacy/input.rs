@@ -16,6 +16,8 @@ const MEMBER_BYTES: usize = 8;
 
 pub(super) struct Input {
     spare_bytes: usize,
+    /// The values share one limit of maps, as expression values do.
+    spare_maps: usize,
 }
 
 impl Input {
@@ -24,7 +26,7 @@ impl Input {
         text: &'a str,
         translate: impl Fn(M, &Path, &mut Self) -> Result<T>,
     ) -> Result<BTreeMap<Path, T>> {
-        let mut input = Self { spare_bytes: json::MAX_VALUES_BYTES };
+        let mut input = Self { spare_bytes: json::MAX_VALUES_BYTES, spare_maps: json::MAX_MAPS };
         let mut all = BTreeMap::new();
         for_each(text, false, &mut |name, member| {
             input.spend(name.len())?;
@@ -38,6 +40,8 @@ impl Input {
 
     pub fn value(&mut self, text: &RawValue) -> Result<Arc<Value>> {
         let value = json::value_from_text(text, self.spare_bytes)?;
+        let spare = self.spare_maps.checked_sub(count_maps(&value));
+        self.spare_maps = spare.ok_or_else(|| invalid_parameter("The values have more maps than fit in an item"))?;
         self.spend(value.size()).map(|()| Arc::new(value))
     }
 
@@ -51,6 +55,14 @@ impl Input {
         let spare = self.spare_bytes.checked_sub(MEMBER_BYTES + bytes);
         self.spare_bytes = spare.ok_or_else(|| invalid_parameter("The size of the names and values exceeds 2 MB"))?;
         Ok(())
+    }
+}
+
+fn count_maps(value: &Value) -> usize {
+    match value {
+        Value::M(members) => 1 + members.values().map(count_maps).sum::<usize>(),
+        Value::L(elements) => elements.iter().map(count_maps).sum(),
+        _ => 0,
     }
 }
 
