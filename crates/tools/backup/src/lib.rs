@@ -84,4 +84,4 @@ pub use repository::{Access, Repository};
 pub use restore::{RestoreOptions, Restored};
 pub use revert::Revert;
 pub use runner::Runner;
-pub use standby::{Applied, Follower, Promoted, Step};
+pub use standby::{Applied, Follower, Promoted, ReusedIds, Step};

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use drover_backup::{Access, Applied, Connection, CreateOptions, Follower, Identities, Promoted, Runner, Step};
+use drover_backup::{
+    Access, Applied, Connection, CreateOptions, Follower, Identities, Promoted, ReusedIds, Runner, Step,
+};
 use drover_client::{Reason, Timestamp};
 use drover_report::json::Standby;
 use serde_json::json;
@@ -50,6 +52,9 @@ pub enum Command {
         /// If the repository is lost or damaged: use the last backup that the standby has applied whole
         #[arg(long, conflicts_with_all = ["location", "source"])]
         last_applied: bool,
+        /// Promote even if the source's keyspace ids name other keyspaces here, which can happen below cluster version 0.9
+        #[arg(long)]
+        keep_keyspace_ids: bool,
         /// Confirm that the first cluster and its clients are stopped
         #[arg(long)]
         yes: bool,
@@ -108,9 +113,10 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
                 "a promotion is final, and nothing stops the first cluster; stop that and its clients, then add --yes";
             return Err(UsageError(why.to_owned()).into());
         }
-        Command::Promote { location, instance_credentials, options, .. } => {
+        Command::Promote { location, instance_credentials, keep_keyspace_ids, options, .. } => {
+            let ids = if keep_keyspace_ids { ReusedIds::Keep } else { ReusedIds::Refuse };
             let repository = location.map(|location| RepositoryArgs { location, instance_credentials });
-            let Some(promoted) = until_signal(promote(global, repository, &options)).await?.transpose()? else {
+            let Some(promoted) = until_signal(promote(global, repository, ids, &options)).await?.transpose()? else {
                 let message = "interrupted; repeat the command to complete the promotion";
                 return Err(drover_client::Error::unknown(Reason::TimeoutIndefinite, message).into());
             };
@@ -251,10 +257,15 @@ async fn stop_writes(global: &Global, args: StopArgs, output: &mut Output) -> an
     Ok(global.print(output, &text, json!({ "writes_stopped": true, "backup": id, "backup_time": at.to_string() }))?)
 }
 
-async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &Options) -> anyhow::Result<Promoted> {
+async fn promote(
+    global: &Global,
+    repository: Option<RepositoryArgs>,
+    ids: ReusedIds,
+    options: &Options,
+) -> anyhow::Result<Promoted> {
     let Some(repository) = repository else {
         let connection = Connection::new(global.connect_cluster().await?, global.actor());
-        return Follower::promote_last_applied(&connection).await.map_err(classify);
+        return Follower::promote_last_applied(&connection, ids).await.map_err(classify);
     };
     let advise = |error: anyhow::Error| match error.downcast_ref::<drover_backup::Error>() {
         Some(drover_backup::Error::Store(_)) => {
@@ -264,7 +275,7 @@ async fn promote(global: &Global, repository: Option<RepositoryArgs>, options: &
     };
     let (runner, connection) = options.open(global, &repository, options.identities.load()?).await.map_err(advise)?;
     let follower = Follower::new(runner.clone(), connection, options.source.clone());
-    with_bar(runner.progress(), Unit::Bytes, follower.promote()).await.map_err(classify)
+    with_bar(runner.progress(), Unit::Bytes, follower.promote(ids)).await.map_err(classify)
 }
 
 async fn status(global: &Global, output: &mut Output) -> anyhow::Result<Exit> {

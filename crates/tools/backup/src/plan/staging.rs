@@ -27,6 +27,10 @@ impl Staged {
     }
 }
 
+/// Follows a restore or a promotion that leaves keyspaces [`misnumbered`].
+pub const REUSED_IDS_WARNING: &str =
+    "the source's keyspace ids may belong to other keyspaces here: restart the gRPC clients that keep one";
+
 /// The keyspaces of the standby whose id the source may have given to another keyspace. They were created before
 /// cluster version 0.9, when every cluster counted from 1.
 pub fn misnumbered(found: &[Keyspace], backup: &BackupJob) -> Vec<Keyspace> {

@@ -34,7 +34,7 @@ pub struct Position {
     /// The settings of `applied`, until they are imported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Settings>,
-    /// The standby's own settings, while `staged` gives keyspaces new ids. Dropping those deletes their grants and
+    /// The standby's roles and quotas, while `staged` gives keyspaces new ids. Dropping those deletes their grants and
     /// quotas. Stored only from cluster version 0.9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renumbering: Option<Settings>,

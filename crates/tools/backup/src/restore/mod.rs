@@ -31,6 +31,7 @@ use crate::limits::replaced_quotas;
 use crate::plan::descent::{self, Record};
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
+use crate::plan::staging::{REUSED_IDS_WARNING, misnumbered};
 use crate::settings::write_settings;
 use crate::{
     Backup, Damage, Error, Id, Keyspace, Keyspaces, Outcome, RestoreJob, Result, Row, Runner, Settings, Tally,
@@ -164,7 +165,7 @@ impl Runner {
         }
         let tally = self.write_rows(&job, open).await?;
         self.check_open(&job.id).await?;
-        self.record_descent(&job, &pieces).await?;
+        warnings.extend(self.record_descent(&job, &pieces).await?);
         // The settings may take the right to attach from the caller.
         for served in &detached {
             self.end_served(&job, served).await?;
@@ -181,9 +182,10 @@ impl Runner {
         Ok(Restored::new(job, pieces, tally, warnings))
     }
 
-    /// Refuses the source's timestamps from now on. Only after the last row does the cluster descend from it.
-    async fn record_descent(&self, job: &RestoreJob, pieces: &[Piece]) -> Result<()> {
-        let Some(connection) = self.cluster.connection() else { return Ok(()) };
+    /// Refuses the source's timestamps from now on. Only after the last row does the cluster descend from it. Returns
+    /// a warning if it replaces the source, but has keyspaces from before cluster version 0.9 that reuse the source's ids.
+    async fn record_descent(&self, job: &RestoreJob, pieces: &[Piece]) -> Result<Option<String>> {
+        let Some(connection) = self.cluster.connection() else { return Ok(None) };
         let own = self.cluster.history().await?;
         let found = self.cluster.keyspaces().await?;
         let catalog = self.repository.catalog().await?;
@@ -198,7 +200,9 @@ impl Runner {
         if own.id.is_some() && !ranges.is_empty() {
             connection.record_descent(&ancestors, &ranges).await?;
         }
-        Ok(())
+        let reuses_ids =
+            !ancestors.is_empty() && !misnumbered(&found.named, &catalog.backup(&job.backup)?.job).is_empty();
+        Ok(reuses_ids.then(|| REUSED_IDS_WARNING.to_owned()))
     }
 
     /// Hides the job's keys, once the repository has a backup that release 0.7 cannot read either.

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use drover_client::{Standby, StandbyProgress, StandbyState};
 pub use promote::Promoted;
+pub use renumber::ReusedIds;
 
 use self::claim::Claim;
 use crate::cluster::retry;
@@ -140,7 +141,7 @@ impl Follower {
             true => Step::Idle { warning, pause: self.poll.pause(now) },
             false => Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)),
         };
-        // Last, so that a failure keeps no backup from being applied. Its warning matters only to a promotion.
+        // Last, so that a failure keeps no backup from being applied. An obstacle matters only to a promotion.
         claim.renumber().await?;
         Ok(step)
     }

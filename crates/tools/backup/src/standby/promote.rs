@@ -9,6 +9,7 @@ use futures::future::try_join_all;
 
 use super::Follower;
 use super::claim::Claim;
+use super::renumber::ReusedIds;
 use crate::error::refuse;
 use crate::patch::get_some;
 use crate::plan::pieces::outside_prefixes;
@@ -37,7 +38,7 @@ pub struct Promoted {
 
 impl Follower {
     /// Applies the newest backup, and opens the cluster. Repeating it completes an interrupted promotion.
-    pub async fn promote(&self) -> Result<Promoted> {
+    pub async fn promote(&self, ids: ReusedIds) -> Result<Promoted> {
         let read = async |progress: Option<&StandbyProgress>| {
             let catalog = self.runner.repository.catalog().await?;
             let (target, warning) = self.target(&catalog, progress)?;
@@ -54,7 +55,7 @@ impl Follower {
             Ok(catalog)
         };
         let check = async |status: &Standby| read(status.progress.as_ref()).await.map(drop);
-        promote(&self.connection, check, async |claim: &mut Claim| {
+        promote(&self.connection, ids, check, async |claim: &mut Claim| {
             // Read the catalog again. The follower may have begun a backup that the first read lacked.
             let catalog = read(Some(&claim.progress)).await?;
             let (target, _) = self.target(&catalog, Some(&claim.progress))?;
@@ -65,11 +66,11 @@ impl Follower {
     }
 
     /// Opens the cluster at the last backup that it has applied whole, without the repository.
-    pub async fn promote_last_applied(connection: &Connection) -> Result<Promoted> {
+    pub async fn promote_last_applied(connection: &Connection, ids: ReusedIds) -> Result<Promoted> {
         let check = async |status: &Standby| {
             status.progress.as_ref().and_then(|it| it.backup.as_ref()).map(drop).ok_or_else(no_whole_backup)
         };
-        promote(connection, check, async |claim: &mut Claim| {
+        promote(connection, ids, check, async |claim: &mut Claim| {
             if claim.position.partial.is_some() {
                 claim.roll_back().await?;
             }
@@ -82,6 +83,7 @@ impl Follower {
 /// Promotes the standby. Runs `check` before fencing the follower, and `complete` after.
 async fn promote(
     connection: &Connection,
+    ids: ReusedIds,
     check: impl AsyncFn(&Standby) -> Result<()>,
     complete: impl AsyncFnOnce(&mut Claim) -> Result<Vec<String>>,
 ) -> Result<Promoted> {
@@ -95,7 +97,9 @@ async fn promote(
     let finished = async {
         let began = claim.connection.now().await?;
         let mut warnings = complete(&mut claim).await?;
-        warnings.extend(claim.renumber().await?);
+        if let Some(obstacle) = claim.renumber().await? {
+            warnings.push(ids.check(obstacle)?);
+        }
         warnings.extend(claim.record_descent(began).await?);
         claim.open_keyspaces().await?;
         Ok(promoted(claim.send(Step::Finish).await?, warnings))

@@ -8,21 +8,51 @@ use drover_catalog::features;
 use drover_catalog::keyspace::MAX_KEYSPACES;
 use drover_catalog::standby::MAX_POSITION_BYTES;
 use drover_client::Interval;
+use drover_wire::proto::v1::ListAccessResponse;
+use prost::Message;
 
 use super::claim::Claim;
 use crate::cluster::retry;
-use crate::plan::staging::{Staged, misnumbered};
+use crate::error::refuse;
+use crate::plan::staging::{REUSED_IDS_WARNING, Staged, misnumbered};
 use crate::plan::standby::Position;
 use crate::{BackupJob, Cluster, Connection, Keyspace, Result, Settings};
 
-/// Ends the warning of a standby that keeps its ids.
-const RISK: &str =
-    "the source's keyspace ids may belong to other keyspaces here: restart the gRPC clients that keep one";
+/// What a promotion does if the standby cannot change keyspace ids that the source has used for other keyspaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReusedIds {
+    Refuse,
+    /// The operator restarts the clients that keep an id.
+    Keep,
+}
+
+/// Why the standby keeps such ids.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Obstacle {
+    ClusterVersion,
+    TooManyGrants,
+}
+
+impl ReusedIds {
+    /// Returns the warning of a promotion that goes ahead despite `obstacle`.
+    pub(super) fn check(self, obstacle: Obstacle) -> Result<String> {
+        if self == Self::Keep {
+            return Ok(REUSED_IDS_WARNING.to_owned());
+        }
+        let (cause, remedy) = match obstacle {
+            Obstacle::ClusterVersion => ("below cluster version 0.9", "finish the standby's upgrade"),
+            Obstacle::TooManyGrants => ("with so many grants", "delete some of the standby's roles"),
+        };
+        refuse!(
+            "a gRPC client that keeps a keyspace id of the source could use another keyspace here, and the ids cannot \
+             change {cause}; the cluster stays a standby; {remedy}, or stop such clients and pass --keep-keyspace-ids"
+        )
+    }
+}
 
 impl Claim {
-    /// Renumbers the keyspaces that need it. The last round must have ended. Returns a warning if the cluster version
-    /// or the size of the position does not allow it.
-    pub async fn renumber(&mut self) -> Result<Option<String>> {
+    /// Renumbers the keyspaces that need it, or returns what prevents that. The last round must have ended.
+    pub(super) async fn renumber(&mut self) -> Result<Option<Obstacle>> {
         loop {
             let found = self.connection.keyspaces().await?.named;
             let mut keyspaces = misnumbered(&found, self.applied()?);
@@ -30,7 +60,7 @@ impl Claim {
                 return Ok(None);
             }
             if self.connection.version().await? < Some(features::RANDOM_KEYSPACE_IDS) {
-                return Ok(Some(format!("below cluster version 0.9, {RISK}")));
+                return Ok(Some(Obstacle::ClusterVersion));
             }
             // Each needs a staging keyspace.
             keyspaces.truncate(MAX_KEYSPACES.saturating_sub(self.applied()?.keyspaces.len()).max(1));
@@ -41,7 +71,7 @@ impl Claim {
             let staged: Vec<Staged> = keyspaces.iter().enumerate().map(stage).collect();
             // Failing here would keep the standby from ever being promoted.
             if self.position_with(&staged).await?.encode().len() > MAX_POSITION_BYTES {
-                return Ok(Some(format!("the standby has too many users, roles and tokens to change ids, so {RISK}")));
+                return Ok(Some(Obstacle::TooManyGrants));
             }
             self.stage(&keyspaces, &staged).await?;
             self.finish().await?;
@@ -62,9 +92,14 @@ impl Claim {
         self.record().await
     }
 
-    /// The position from which any follower can put the `staged` rows and the present settings back.
+    /// The position from which any follower can put the `staged` rows and the present grants and quotas back.
     async fn position_with(&self, staged: &[Staged]) -> Result<Position> {
-        let mut settings = self.connection.settings().await?;
+        let client = &self.connection.client;
+        let exported = retry!(client.export_access())?;
+        let exported = ListAccessResponse::decode(exported).expect("the client has encoded it");
+        // A drop leaves users and tokens alone, and thousands of them would not fit the position.
+        let roles = ListAccessResponse { roles: exported.roles, ..ListAccessResponse::default() };
+        let mut settings = Settings { access: roles.encode_to_vec().into(), ..Settings::default() };
         self.connection.limits().await?.add_to(&mut settings);
         let mut position = self.position.clone();
         position.staged = Some(staged.to_vec());

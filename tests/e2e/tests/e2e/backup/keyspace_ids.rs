@@ -93,6 +93,7 @@ async fn a_standby_that_was_filled_at_version_0_8_gets_new_ids_from_its_follower
         standby.wait_applied(&source).await;
         follower.kill().await.unwrap();
         assert_eq!(standby.id_of("payroll").await, ids[0]);
+        standby.expect("standby promote --last-applied --yes", 4, "--keep-keyspace-ids").await;
         replace(&standby.cluster, NodeId(1), &None).await;
         cluster_version(&standby.client, OWN_VERSION).await;
     };
@@ -115,4 +116,18 @@ async fn a_standby_that_was_filled_at_version_0_8_gets_new_ids_from_its_follower
     followed.assert_unknown(ids).await;
     assert_eq!(followed.contents().await, source.contents().await);
     assert_eq!(followed.json("role list").await, roles);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_operator_can_accept_the_ids_of_a_standby_at_version_0_8() {
+    let builds = tempfile::tempdir().unwrap();
+    let old = build_with_version("0.8", builds.path()).unwrap();
+    let (source, standby) = tokio::join!(Site::start_from(&old), Site::start_from(&old));
+    let standby = Site { repository: source.repository.clone(), ..standby };
+    source.back_up_after_a_trial().await;
+    let _follower = standby.follow("");
+    standby.wait_applied(&source).await;
+    standby.run(&["standby promote REPO --yes --keep-keyspace-ids"]).await;
+    assert_eq!(standby.contents().await, source.contents().await);
 }
