@@ -5,7 +5,7 @@ use drover_types::{Detail, Error, Reason};
 use drover_wire::status_to_error;
 use tonic::Status;
 
-use crate::cluster::was_not_sent;
+use crate::cluster::{address_error, was_not_sent};
 use crate::session::describe;
 
 /// A lost majority that a node has reported during a call. It explains more than the attempts on nodes that are down.
@@ -58,6 +58,12 @@ pub(crate) fn connect_error(failures: &[(&str, Status)]) -> Error {
     }) {
         return cause;
     }
+    // The endpoints serve another protocol, such as etcd's. Waiting would not help.
+    if let Some((at, status)) = failures.first()
+        && statuses().all(|status| status.code() == tonic::Code::Unimplemented)
+    {
+        return address_error(at, status);
+    }
     let causes = failures.iter().map(|(at, status)| format!("{at}: {}{}", describe(status), port_advice(status)));
     let causes = causes.collect::<Vec<_>>().join("; ");
     if errors().all(|error| error.reason == Reason::WrongCluster) {
@@ -85,6 +91,13 @@ mod tests {
         let cause = Error::definite(Reason::Unavailable, "reworded").with_detail(Detail::RightsUnconfirmed);
         let failures = [("a:1", Status::unavailable("refused")), ("b:1", drover_wire::error_to_status(&cause))];
         assert_eq!(connect_error(&failures), cause);
+    }
+
+    #[test]
+    fn an_etcd_port_is_named_instead_of_counted_as_silent() {
+        let error = connect_error(&[("a:2379", Status::unimplemented("etcdserver: unknown method"))]);
+        assert_eq!((error.reason, error.detail()), (Reason::FailedPrecondition, None));
+        assert!(error.message.starts_with("a:2379 is a node's etcd port"), "{error}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::diagnosis::connect_error;
 use crate::drive::Inner;
@@ -225,15 +225,11 @@ async fn bounded<T>(call: impl Future<Output = Result<T, Status>>) -> Result<T, 
     tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| Status::deadline_exceeded("timed out"))?
 }
 
-/// Queries all nodes concurrently and returns the first to respond, with its routes. A server without the
-/// `Distribution` service counts as having no routes.
+/// Queries all nodes concurrently and returns the first to respond, with its routes.
 async fn first_routes(nodes: &[Arc<Node>]) -> Result<(Arc<Node>, Vec<Route>, Locations), Error> {
     let calls = nodes.iter().map(|node| async move {
         match bounded(all_routes(node, false, CALL_TIMEOUT_MS)).await {
             Ok((map, locations)) => Ok((Arc::clone(node), map.routes, locations)),
-            Err(status) if status.code() == Code::Unimplemented => {
-                Ok((Arc::clone(node), Vec::new(), Locations::default()))
-            }
             Err(status) => Err((node.address(), status)),
         }
     });

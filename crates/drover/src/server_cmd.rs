@@ -56,7 +56,7 @@ pub struct ServerArgs {
     #[allow(rustdoc::broken_intra_doc_links, reason = "this is help text")]
     #[arg(long)]
     found: bool,
-    /// Unfreeze a cluster version below 0.7, which this release cannot serve; rules out a rollback
+    /// Unfreeze a cluster version below 0.8, which this release cannot serve; rules out a rollback
     #[arg(long)]
     raise_version: bool,
     /// The node exits when this process does

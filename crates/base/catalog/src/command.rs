@@ -373,14 +373,6 @@ impl CatalogCommandKind {
     /// is frozen, nodes may roll back to builds that lack later commands. `None` for commands that have always existed.
     pub fn required_version(&self) -> Option<Version> {
         match self {
-            Self::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => Some(features::BACKUP_SCOPES),
-            Self::Hold(HoldCommand::Feed(_)) => Some(features::FEEDS),
-            Self::Placement(PlacementCommand::SetPolicy { setting, value }) if setting.is_derived_by(*value) => {
-                Some(features::FEW_GROUPS)
-            }
-            Self::Lineage(_) => Some(features::HISTORY_IDS),
-            Self::Standby(command) => Some(command.since()),
-            Self::StopWrites(_) => Some(features::STOP_WRITES),
             Self::Keyspace(KeyspaceCommand::If { .. }) => Some(features::KEYSPACE_EXPECTATIONS),
             Self::Bootstrap(_)
             | Self::Found { .. }
@@ -406,6 +398,9 @@ impl CatalogCommandKind {
             | Self::Keyspace(_)
             | Self::Access(_)
             | Self::Hold(_)
+            | Self::Lineage(_)
+            | Self::Standby(_)
+            | Self::StopWrites(_)
             | Self::Audit(_) => legacy::required_version(self),
         }
     }

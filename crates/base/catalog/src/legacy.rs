@@ -1,11 +1,12 @@
-//! The cluster versions below [`BASELINE`](crate::features::BASELINE), which matter only to the replay of old logs.
+//! The cluster versions up to [`BASELINE`](crate::features::BASELINE), which matter only to old logs and old disks.
 //!
 //! Apply refused a command, or behaved differently, until the cluster had reached the version that introduced it. An old
 //! entry must still have the effect that it had then, so nothing here may change. New features go in [`crate::features`].
 
 use crate::access::{AccessCommand, NEVER_UNIX_MS};
 use crate::keyspace::{KeyspaceCommand, ServedCommand};
-use crate::{CatalogCommandKind as Kind, HoldCommand, Version};
+use crate::standby::{Progress, StandbyStep};
+use crate::{CatalogCommandKind as Kind, HoldCommand, PlacementCommand, Version};
 
 /// Jobs.
 pub(crate) const MOVES: Version = Version::new(0, 2);
@@ -19,10 +20,20 @@ pub(crate) const QUOTAS: Version = Version::new(0, 5);
 pub(crate) const REPORTED_EVENTS: Version = Version::new(0, 6);
 /// Standbys, holds that name keyspaces, and `leader_zones`.
 pub const STANDBYS: Version = Version::new(0, 7);
+/// History ids, feeds, stopping writes, the scopes of backups, a follower's reports, and a derived `group_bytes`. Also, a
+/// promotion adds a break.
+pub const LINEAGES: Version = Version::new(0, 8);
 
-/// The version that introduced a command of release 0.7 or earlier. `None` for those that have always existed.
+/// The version that introduced a command of release 0.8 or earlier. `None` for those that have always existed.
 pub(crate) fn required_version(kind: &Kind) -> Option<Version> {
     Some(match kind {
+        Kind::Lineage(_) | Kind::StopWrites(_) | Kind::Hold(HoldCommand::Feed(_)) => LINEAGES,
+        Kind::Hold(HoldCommand::RecordBackup(last)) if last.scope.is_some() => LINEAGES,
+        Kind::Placement(PlacementCommand::SetPolicy { setting, value }) if setting.is_derived_by(*value) => LINEAGES,
+        Kind::Standby(command) => match command.step {
+            StandbyStep::Report(_) | StandbyStep::Record(Progress { period_ms: 1.., .. }) => LINEAGES,
+            _ => STANDBYS,
+        },
         Kind::StartJob(_) => MOVES,
         Kind::Access(AccessCommand::CreateToken(token)) if token.expires.unix_ms() == NEVER_UNIX_MS => QUOTAS,
         Kind::Access(AccessCommand::ExtendToken { .. } | AccessCommand::ImportTokens(_))

@@ -170,7 +170,7 @@ pub struct Lineage {
     /// A random secret for encrypting the key bounds of backups. No backup contains it. Absent until a backup first
     /// needs it.
     pub backup_secret: Option<[u8; 32]>,
-    /// When the cluster reached [`crate::features::HISTORY_IDS`], unless it began there.
+    /// When the cluster reached [`crate::legacy::LINEAGES`], unless it began there.
     pub upgraded_at: Option<Timestamp>,
     /// Newest first.
     pub ancestors: Vec<Ancestor>,

@@ -13,22 +13,16 @@
 //! - Each change carries the version that it expects, so a delayed change has no effect.
 //! - A promotion is final. Otherwise a follower that is restarted would overwrite the cluster's new data.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use drover_types::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
-use crate::{Catalog, CatalogRefusal, Version, features, legacy};
+use crate::{Catalog, CatalogRefusal};
 
 /// The maximum size of [`Progress::position`].
 pub const MAX_POSITION_BYTES: usize = 512 << 10;
 /// The maximum size of [`Standby::failure`].
 pub const MAX_FAILURE_BYTES: usize = 1 << 10;
-/// Below [`features::FENCED_TIMESTAMPS`], how long a node assumes that no follower writes after it has found no claim.
-pub const ROUTE_LEASE: Duration = Duration::from_secs(4);
-/// Below that version, how long a follower waits before its first write. The margin allows for clock drift.
-pub const FIRST_WRITE_DELAY: Duration = ROUTE_LEASE.saturating_add(Duration::from_secs(1));
 
 /// A standby's stage on the way to promotion.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -85,7 +79,7 @@ pub struct Progress {
     pub consistent_at: Option<Timestamp>,
     /// What the next follower needs to continue. Nodes do not read it.
     pub position: Bytes,
-    /// The usual time between backups. Zero below [`crate::features::STANDBY_REPORTS`].
+    /// The usual time between backups. Zero if a follower of release 0.7 recorded the progress.
     pub period_ms: u64,
 }
 
@@ -121,14 +115,6 @@ pub enum StandbyStep {
 }
 
 impl StandbyCommand {
-    /// The cluster version that it requires.
-    pub fn since(&self) -> Version {
-        match &self.step {
-            StandbyStep::Report(_) | StandbyStep::Record(Progress { period_ms: 1.., .. }) => features::STANDBY_REPORTS,
-            _ => legacy::STANDBYS,
-        }
-    }
-
     pub(crate) fn check(&self) -> Result<(), CatalogRefusal> {
         let checked = match &self.step {
             _ if self.epoch == 0 => Err("the epoch of a follower must not be zero".to_owned()),

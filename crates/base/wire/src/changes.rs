@@ -51,11 +51,7 @@ pub fn encode_changes_page(page: ChangesPage) -> v1::ChangesResponse {
         value,
         expire_at: raw_ts(expire_at),
     });
-    v1::ChangesResponse {
-        changes: changes.collect(),
-        cursor: page.cursor.map(encode_cursor),
-        hides_revert_markers: page.hides_revert_markers,
-    }
+    v1::ChangesResponse { changes: changes.collect(), cursor: page.cursor.map(encode_cursor) }
 }
 
 /// Decodes a page.
@@ -65,7 +61,6 @@ pub fn decode_changes_page(response: v1::ChangesResponse) -> ChangesPage {
         Change::new(key, Timestamp::from_raw(commit_ts), value, optional_ts(expire_at))
     }));
     page.cursor = response.cursor.map(decode_cursor);
-    page.hides_revert_markers = response.hides_revert_markers;
     page
 }
 

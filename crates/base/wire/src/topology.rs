@@ -26,7 +26,7 @@ pub fn encode_topology(topology: &Topology) -> v1::Topology {
         replicas: encode_replicas(group),
         next_replica_id: group.next_replica.0,
     };
-    // Programs built for release 0.2 require every entry of `groups` to have an active replica.
+    // The API promises that every entry of `groups` has an active replica.
     let (removed, groups): (Vec<_>, Vec<_>) = topology.groups.values().partition(|group| group.is_tombstone());
     let (founding, running): (Vec<_>, Vec<_>) = groups.into_iter().partition(|group| group.founder().is_some());
     v1::Topology {
@@ -39,7 +39,7 @@ pub fn encode_topology(topology: &Topology) -> v1::Topology {
     }
 }
 
-/// Keeps an encoded topology from growing with every removed group. Needs cluster version 0.7.
+/// Keeps an encoded topology from growing with every removed group.
 pub fn pack_topology(topology: &mut v1::Topology) {
     let count = topology.removed_groups.len().saturating_sub(LISTED_GROUPS).min(MAX_PACKED_GROUPS);
     let packed = Vec::from_iter(topology.removed_groups.drain(..count));

@@ -36,8 +36,6 @@ pub struct Coordinator {
     options: CoordinatorOptions,
     /// Raw form of the highest timestamp that this node knows to have been issued.
     issued: AtomicU64,
-    /// See [`Coordinator::set_route_lease`].
-    pub(crate) route_lease: Mutex<Option<Instant>>,
     /// Limits how many transactions are settled in the background concurrently.
     settling: Arc<Semaphore>,
     parking: Parking,
@@ -58,18 +56,16 @@ impl Coordinator {
         let settling = Arc::new(Semaphore::new(MAX_CONCURRENT_SETTLES));
         let parking = Parking::new(options.parking);
         let backlog = Backlog::new(options.txn_cleanup_bytes);
-        let (issued, route_lease, cluster_version, contended) = Default::default();
         Self {
             dispatcher,
             timestamps,
             options,
-            issued,
-            route_lease,
+            issued: AtomicU64::default(),
             settling,
             parking,
             backlog,
-            cluster_version,
-            contended,
+            cluster_version: Mutex::default(),
+            contended: KeyQueues::default(),
         }
     }
 

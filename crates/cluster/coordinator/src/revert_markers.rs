@@ -5,7 +5,6 @@ use drover_types::{Change, ChangesPage, ChangesQuery};
 
 /// Removes the hidden markers, unless the query is a revert's.
 pub(crate) fn filter(query: &ChangesQuery, mut page: ChangesPage) -> ChangesPage {
-    page.hides_revert_markers = query.with_revert_markers;
     if !query.with_revert_markers {
         page.changes.retain(|change| !is_hidden_marker(change));
     }

@@ -57,29 +57,17 @@ impl Coordinator {
         Err(Error::definite(reason, message))
     }
 
-    /// Makes [`Coordinator::present`] confirm the route map for each timestamp that arrives after `end`. Pass `None` once
-    /// the oracle reports fences itself.
-    pub fn set_route_lease(&self, end: Option<Instant>) {
-        *self.route_lease.lock() = end;
-    }
-
     /// The timestamp for a read of the latest data: a new timestamp, or on a standby [`Coordinator::standby_snapshot`].
     ///
     /// # Errors
     /// All errors are definite.
-    #[expect(clippy::disallowed_methods, reason = "I/O driver: checks the lease once the timestamp has arrived")]
     pub async fn present(&self, deadline: Instant) -> Result<Timestamp, Error> {
         loop {
             if let Some(at) = self.standby_snapshot(deadline).await? {
                 return Ok(at);
             }
-            // Read the lease first. The cluster may reach a version that needs none after it has issued the timestamp.
-            let lease = *self.route_lease.lock();
             // The node may learn of a fence only with the timestamp.
             let at = self.next_timestamp(deadline).await?;
-            if lease.is_some_and(|end| Instant::now() >= end) {
-                Box::pin(self.confirmed_routes(deadline)).await?;
-            }
             if !self.is_fenced() {
                 return Ok(at);
             }

@@ -8,7 +8,7 @@ use drover_catalog::job::{JobPhase, SplitJob};
 use drover_catalog::keyspace::KeyspaceState;
 use drover_catalog::{
     BalanceMode, Catalog, GroupDescriptor, GroupPlacement, GroupState, NodeEntry, Policy, PolicySetting, ReplicaRole,
-    ReplicaState, Route, features,
+    ReplicaState, Route,
 };
 use drover_types::protocols::Protocol;
 use drover_types::{GroupId, NodeId, RouteId, escape};
@@ -131,9 +131,7 @@ impl<'a> Cluster<'a> {
                 cluster.nodes[index].cost = None;
             }
         }
-        if catalog.at_least(features::FEW_GROUPS) {
-            cluster.limits.bytes = group_bytes(policy, cluster.nodes.iter().filter_map(|node| node.status));
-        }
+        cluster.limits.bytes = group_bytes(policy, cluster.nodes.iter().filter_map(|node| node.status));
         cluster.add_links();
         cluster
     }
@@ -320,8 +318,7 @@ impl<'a> Cluster<'a> {
 
     /// The size of the largest replica that the node should have, if its disk is too small for the derived `group_bytes`.
     pub fn small_disk_limit(&self, node: &Node) -> Option<u64> {
-        let is_derived =
-            self.catalog.at_least(features::FEW_GROUPS) && !self.policy.values.contains_key(&PolicySetting::GroupBytes);
+        let is_derived = !self.policy.values.contains_key(&PolicySetting::GroupBytes);
         node.status.map(max_replica_bytes).filter(|limit| is_derived && *limit < self.limits.bytes)
     }
 

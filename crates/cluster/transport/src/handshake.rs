@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_peer_below_the_baseline_is_refused_in_both_directions() {
-        for (version, expected) in [("0.6.0", Err(Reason::FailedPrecondition)), ("0.7.0", Ok(())), ("1.0.2", Ok(()))] {
+        for (version, expected) in [("0.7.0", Err(Reason::FailedPrecondition)), ("0.8.0", Ok(())), ("1.0.2", Ok(()))] {
             let peer = PeerOptions { version: version.to_owned(), ..me(2, 9) };
             assert_eq!(in_both_directions(&peer), [expected; 2], "{version}");
         }

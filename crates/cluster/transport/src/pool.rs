@@ -105,8 +105,7 @@ impl PeerPool {
         Box::new(move |lease| promises.outlast(lease, Instant::now()))
     }
 
-    /// Sends this node's vote count with acknowledgements, reads and requests for timestamps from now on. This needs
-    /// cluster version 0.8.
+    /// Sends this node's vote count with acknowledgements, reads and requests for timestamps from now on.
     pub fn share_votes(&self, counter: &Arc<VoteCounter>, wall: &Arc<dyn WallClock>) {
         self.votes.0.get_or_init(|| (Arc::clone(counter), Arc::clone(wall)));
     }

@@ -316,7 +316,7 @@ fn every_command_prints_a_failure_as_one_json_object() {
     let others: [(&[&str], i32); 6] = [
         (&["status"], 4),
         (&["node", "list"], 4),
-        (&["route", "list"], 4),
+        (&["keyspace", "list"], 4),
         (&["kv", "get", ""], 2),
         (&["load", "/nowhere.tsv"], 5),
         (&["kv", "put", "k", "v", "--frobnicate"], 2),

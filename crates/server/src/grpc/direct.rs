@@ -62,7 +62,7 @@ impl DirectCall<'_> {
     pub(super) async fn read_feed(self) -> Result<Response<Outbound>, Status> {
         let request =
             self.messages.into_stream().try_next().await?.ok_or_else(|| unread::malformed("it is missing"))?;
-        let batches = feeds::read(&self.connection.server.front, self.session, request, self.timeout).await;
+        let batches = feeds::read(self.session, request, self.timeout).await;
         Ok(outbound::streamed(self.connection, batches.map_err(|error| error_to_status(&error))?))
     }
 

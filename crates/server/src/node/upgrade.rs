@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn only_a_freeze_below_the_baseline_stops_a_node() {
-        let old = Version::new(0, 6);
+        let old = Version::new(0, 7);
         let freeze = |version| Some(Freeze { version, by: "ada".to_owned(), at: Default::default() });
         for (version, freeze, expected) in [
             (None, None, Standing::Unknown),

@@ -3,10 +3,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::{CatalogRefusal, CatalogReply, RequestId, Version};
-use drover_front::{Front, source};
+use drover_catalog::{CatalogReply, RequestId};
 use drover_types::{Error, Reason};
-use drover_wire::catalog_refusal_to_error;
 
 /// Timeout for calls that specify none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,14 +29,6 @@ pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
 /// The caller's name for the audit log.
 pub(super) fn actor(named: String) -> String {
     if named.is_empty() { "unnamed".to_owned() } else { named }
-}
-
-/// Checks the cluster version first, because a leader that runs an older release must not be sent what it cannot decode.
-pub(super) async fn require_version(front: &Front, required: Version, deadline: Instant) -> Result<(), Error> {
-    match source::read_version(front.coordinator(), deadline).await? {
-        have if have >= Some(required) => Ok(()),
-        have => Err(catalog_refusal_to_error(&CatalogRefusal::ClusterVersionTooLow { required, have })),
-    }
 }
 
 /// Whether a command that returns nothing else has changed the catalog.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::feed::{FeedCommand, FeedName};
-use drover_catalog::{CatalogCommandKind, CatalogReply, HoldCommand, RequestId, features};
+use drover_catalog::{CatalogCommandKind, CatalogReply, HoldCommand, RequestId};
 use drover_config::Config;
 use drover_coordinator::feeds::{FeedStatus, KEYSPACE_DROPPED};
 use drover_front::budget::Charge;
@@ -18,19 +18,17 @@ use futures::{StreamExt, TryStreamExt};
 use tonic::Request;
 
 use super::call::{Reply, ReplyStream, caller_of, grpc_timeout, respond, session_of, timeout_of};
-use super::command::{actor, invalid, request_id, require_version, unexpected_reply};
+use super::command::{actor, invalid, request_id, unexpected_reply};
 
 const DROP_ANY: Operation = Operation::new("Feeds/Drop for the feed of another user", &[Privilege::Operate]);
 
 /// Serves `Read`. `timeout` limits only the start.
 pub(crate) async fn read(
-    front: &Front,
     session: &Session,
     request: v1::ReadFeedRequest,
     timeout: Option<Duration>,
 ) -> Result<ReplyStream<(v1::FeedBatch, Vec<Charge>)>, Error> {
     let request = decode(request)?;
-    require_version(front, features::FEEDS, front.deadline(0, timeout)).await?;
     let batches = session.open_feed(request, timeout).await?;
     let responses = batches.map_ok(|(batch, charge)| (encode(batch), Vec::from_iter(charge)));
     Ok(responses.map_err(|error| error_to_status(&error)).boxed())
@@ -138,7 +136,6 @@ impl FeedsService {
         command: FeedCommand,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        require_version(&self.front, features::FEEDS, deadline).await?;
         match self.front.run_catalog(id, actor, CatalogCommandKind::Hold(HoldCommand::Feed(command)), deadline).await? {
             CatalogReply::Done { changed } => Ok(changed),
             other => Err(unexpected_reply(&other)),

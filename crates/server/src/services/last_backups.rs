@@ -1,7 +1,7 @@
 //! The calls of `drover.v1.History` on the last backup in each repository.
 
-use drover_catalog::{CatalogCommandKind as Kind, CatalogRow, HoldCommand, LastBackup, RequestId, features};
-use drover_front::{Front, source};
+use drover_catalog::{CatalogCommandKind as Kind, CatalogRow, HoldCommand, LastBackup, RequestId};
+use drover_front::Front;
 use drover_types::{Error, GroupId, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, WireError};
@@ -9,13 +9,8 @@ use drover_wire::{CatalogPart, WireError};
 use super::command::{actor, deadline, has_changed, request_id};
 use crate::status::NodeView;
 
-pub(super) async fn record(front: &Front, mut request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
+pub(super) async fn record(front: &Front, request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
     let deadline = deadline(request.timeout_ms);
-    if let Some(backup) = &mut request.backup
-        && source::read_version(front.coordinator(), deadline).await? < Some(features::BACKUP_SCOPES)
-    {
-        backup.scope = None;
-    }
     let command = record_command(request, front.coordinator().next_timestamp(deadline).await?)?;
     let reply = front.run_catalog(RequestId::default(), actor(String::new()), Kind::Hold(command), deadline).await?;
     Ok(v1::BackupsChanged { changed: has_changed(reply)? })

@@ -10,12 +10,13 @@ use drover_types::{ClusterId, Error, Interval, KeyspaceId, Reason};
 use drover_wire::decode_descent;
 use drover_wire::proto::v1;
 
-use super::command::{actor, deadline, request_id, require_version};
+use super::command::{actor, deadline, request_id};
 
 /// Returns the cluster's lineage. The first read generates the history id.
 pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -> Result<ClusterHistory, Error> {
     let coordinator = front.coordinator();
-    if source::read_version(coordinator, deadline).await? < Some(features::HISTORY_IDS) {
+    // An operator may ask while the node waits for the baseline. The log must not get a history id before then.
+    if source::read_version(coordinator, deadline).await? < Some(features::BASELINE) {
         return Ok(ClusterHistory::unknown(cluster));
     }
     loop {
@@ -36,7 +37,6 @@ pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -
 
 /// Returns the secret that encrypts the key bounds of backups. The first read generates it.
 pub(super) async fn backup_secret(front: &Front, deadline: Instant) -> Result<v1::BackupSecret, Error> {
-    require_version(front, features::HISTORY_IDS, deadline).await?;
     loop {
         if let Some(secret) = front.coordinator().read_keyspaces(deadline).await?.0.lineage.backup_secret {
             return Ok(v1::BackupSecret { secret: secret.to_vec().into() });
@@ -50,7 +50,6 @@ pub(super) async fn record(front: &Front, session: &Session, request: v1::Record
     let id = request_id(&request.request_id)?;
     let deadline = deadline(request.timeout_ms);
     let command = decode_descent(request.ancestors, request.ranges, FOLLOWER.try_get().ok())?;
-    require_version(front, features::HISTORY_IDS, deadline).await?;
     authorize(front, session, &command, deadline).await?;
     front.run_catalog(id, actor(request.actor), CatalogCommandKind::Lineage(command), deadline).await?;
     await_breaks(front, deadline).await.map_err(|error| {

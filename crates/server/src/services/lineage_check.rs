@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::features;
 use drover_catalog::lineage::{ClusterHistory, Descent};
-use drover_front::{Front, source};
+use drover_front::Front;
 use drover_types::{ClusterId, Error, GroupId, Reason};
-use drover_wire::{CLUSTER_HEADER, HISTORY_HEADER, NO_HISTORY_ID, SUCCESSOR_HEADER, error_to_status};
+use drover_wire::{CLUSTER_HEADER, HISTORY_HEADER, SUCCESSOR_HEADER, error_to_status};
 use futures::FutureExt;
 use hyper::header::HeaderMap;
 use tonic::Status;
@@ -21,7 +20,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const STATUS_CALLS: [&str; 4] =
     ["/drover.v1.Cluster/Get", "/drover.v1.Cluster/WatchTopology", "/drover.v1.Diagnostics/", "/drover.v1.Activity/"];
-/// The time between reads while the catalog is unavailable, or the cluster is below version 0.8.
+/// The time between reads while the catalog is unavailable, or the cluster version is below the baseline.
 const POLL: Duration = Duration::from_secs(2);
 
 /// Keeps [`Front::lineage`] current, so that clients are admitted while the catalog is unavailable. Never returns.
@@ -58,9 +57,6 @@ async fn read(front: &Front, cluster: ClusterId, timeout: Duration) -> Result<Ar
 fn local(front: &Front, cluster: ClusterId) -> Option<ClusterHistory> {
     let group = front.coordinator().dispatcher().directory().running(GroupId::DEFAULT)?;
     let catalog = Arc::clone(&group.fsm().catalog().borrow());
-    if catalog.meta()?.cluster_version? < features::HISTORY_IDS {
-        return Some(ClusterHistory::unknown(cluster));
-    }
     Some(catalog.keyspace_registry()?.lineage.of_cluster(cluster)).filter(|lineage| lineage.id.is_some())
 }
 
@@ -70,13 +66,7 @@ pub(super) async fn header(front: &Front, cluster: ClusterId) -> String {
     if let Some(id) = cached {
         return id.to_string();
     }
-    let id = match source::read_version(front.coordinator(), Instant::now() + STATUS_TIMEOUT).boxed().await {
-        Ok(Some(version)) if version < features::HISTORY_IDS => return NO_HISTORY_ID.to_owned(),
-        Ok(Some(_)) => read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|lineage| lineage.id),
-        // Send nothing while the version is unknown. A new cluster has no version at first and gets its id without an
-        // upgrade, so it would later refuse a client that sends `NO_HISTORY_ID`.
-        Ok(None) | Err(_) => None,
-    };
+    let id = read(front, cluster, STATUS_TIMEOUT).await.ok().and_then(|lineage| lineage.id);
     id.map_or_else(String::new, |id| id.to_string())
 }
 

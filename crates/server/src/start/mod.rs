@@ -306,10 +306,6 @@ fn log_start(config: &Config, data: &DataDir) {
         address = %config.advertised_grpc(),
         console = %config.console_url(),
         ports = ports.reduce(|list, port| format!("{list},{port}")).map(tracing::field::display),
-        // Release 0.4 has these three fields.
-        etcd = config.advertised_etcd().map(tracing::field::display),
-        redis = config.redis.listen.map(tracing::field::display),
-        aws = config.aws.listen.map(tracing::field::display),
         "starting"
     );
 }

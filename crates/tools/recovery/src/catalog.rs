@@ -6,7 +6,7 @@ use drover_catalog::access::AccessRow;
 use drover_catalog::legacy;
 use drover_catalog::{
     AuditEvent, Catalog, CatalogRow, CatalogSettings, GroupDescriptor, GroupState, InvalidCatalog, Meta, NodeEntry,
-    RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version, features,
+    RemovedNode, Replica, ReplicaRole, ReplicaState, Route, RouteDelta, RouteState, Version,
 };
 use drover_types::{CatalogVersion, ReplicaId};
 
@@ -101,9 +101,8 @@ fn meta(old: Option<&Meta>, plan: &Plan) -> Meta {
     let served = plan.keyspace_map.iter().any(|keyspace| keyspace.served.is_some()).then_some(legacy::SERVED);
     let has_keyspaces = plan.keyspace_map.marker().is_some() || !plan.keyspaces.is_empty();
     let proven = has_keyspaces.then_some(legacy::KEYSPACES).max(served);
-    let proven = proven.max(
-        plan.keyspace_map.standby().map(|fence| if fence.is_stop { features::STOP_WRITES } else { legacy::STANDBYS }),
-    );
+    let proven = proven
+        .max(plan.keyspace_map.standby().map(|fence| if fence.is_stop { legacy::LINEAGES } else { legacy::STANDBYS }));
     Meta {
         settings: old.map_or_else(CatalogSettings::default, |old| old.settings),
         bootstrap: old.map_or(0, |old| old.bootstrap),

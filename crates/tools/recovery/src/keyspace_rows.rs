@@ -6,7 +6,7 @@ use drover_catalog::access::Grant;
 use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState};
 use drover_catalog::lineage::{Descent, Lineage};
 use drover_catalog::standby::{Phase, Progress, Standby};
-use drover_catalog::{Catalog, CatalogRow, features};
+use drover_catalog::{Catalog, CatalogRow, legacy};
 use drover_types::{Step, Timestamp};
 
 use crate::plan::{self, Plan};
@@ -15,7 +15,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     let map = &plan.keyspace_map;
     let mut registry = old.keyspace_registry().cloned();
     // A catalog that may still roll back gets no lineage. Without a catalog, the nodes' own release decides the version.
-    if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= features::HISTORY_IDS) {
+    if old.meta().and_then(|meta| meta.cluster_version).is_none_or(|version| version >= legacy::LINEAGES) {
         let lineage = &mut Arc::make_mut(registry.get_or_insert_default()).lineage;
         let ancestors = lineage.of_cluster(plan.old_cluster).bequeath(Descent::Recovery, plan.issued_until);
         *lineage = Lineage { ancestors, ..Lineage::default() };

@@ -9,7 +9,7 @@ use super::{AuditNote, Decision, Evaluator};
 use crate::catalog::Contents;
 use crate::keyspace::{DEFAULT, Registry};
 use crate::lineage::{Ancestor, LineageCommand, MAX_ANCESTORS};
-use crate::{CatalogChange, CatalogRefusal, CatalogRow, Version, features};
+use crate::{CatalogChange, CatalogRefusal, CatalogRow, Version, legacy};
 
 impl Evaluator<'_> {
     pub(super) fn change_lineage(&self, command: &LineageCommand) -> Result<Decision, CatalogRefusal> {
@@ -83,7 +83,7 @@ impl Contents {
     /// Records the time of the upgrade if the cluster version has just risen from `before` to one with history ids. The
     /// cluster can then recognize backups without a history id as its own.
     pub(super) fn record_upgrade(&mut self, before: Option<Version>) -> Option<CatalogChange> {
-        before.filter(|before| *before < features::HISTORY_IDS && self.at_least(features::HISTORY_IDS))?;
+        before.filter(|before| *before < legacy::LINEAGES && self.at_least(legacy::LINEAGES))?;
         let mut registry = self.keyspaces.registry();
         registry.lineage.upgraded_at = Some(Timestamp::new(self.meta.clock, 0));
         Some(self.put_row(CatalogRow::Registry(Arc::new(registry))))

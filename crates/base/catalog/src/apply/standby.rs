@@ -8,7 +8,7 @@ use super::keyspaces::refuse;
 use super::{AuditNote, Decision, Evaluator};
 use crate::keyspace::{KeyspaceCommand, KeyspaceRecord, ServedCommand};
 use crate::standby::{Fence, Phase, Progress, Standby, StandbyCommand, StandbyStep};
-use crate::{CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CatalogRow, features};
+use crate::{CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CatalogRow, legacy};
 
 impl Evaluator<'_> {
     pub(super) fn standby(&self, command: &StandbyCommand) -> Result<Decision, CatalogRefusal> {
@@ -68,7 +68,7 @@ impl Evaluator<'_> {
             }
             (Some(_), _) => return refuse("the state of the standby does not allow this step".to_owned()),
         }
-        if action == Some("promote") && self.contents.at_least(features::HISTORY_IDS) {
+        if action == Some("promote") && self.contents.at_least(legacy::LINEAGES) {
             registry.lineage.add_break(self.next_version(), Vec::new(), Vec::new());
         }
         let active = standby.as_ref().filter(|standby| standby.is_active());

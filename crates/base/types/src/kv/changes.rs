@@ -102,6 +102,4 @@ pub struct ChangesPage {
     pub changes: Vec<Change>,
     /// Where the next page starts, or `None` on the last page.
     pub cursor: Option<ChangesCursor>,
-    /// Whether the cluster version allows hidden revert markers. Set only for [`ChangesQuery::with_revert_markers`].
-    pub hides_revert_markers: bool,
 }

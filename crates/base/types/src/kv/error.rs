@@ -44,8 +44,7 @@ impl Error {
             .with_detail(Detail::Key(before.len()..before.len() + key.len()))
     }
 
-    /// Creates the definite error for missing or invalid credentials. Add context only at the end of its message,
-    /// because the Rust client of 0.7 recognizes a denial by its first words.
+    /// Creates the definite error for missing or invalid credentials.
     pub fn unauthenticated(why: impl Display) -> Self {
         Self::definite(Reason::FailedPrecondition, format!("not authenticated: {why}"))
             .with_detail(Detail::Unauthenticated)
@@ -183,15 +182,6 @@ mod tests {
         assert!(error.clone().reworded(|message| format!("on: {message}")).is(Detail::Key(7..9)));
         assert!(Error::definite(Reason::Timeout, error.to_string()).caused_by(&error).is(Detail::Key(11..13)));
         assert_eq!(error.reworded(|_| "no key is named".to_owned()).detail(), None);
-    }
-
-    #[test]
-    fn messages_keep_the_phrases_that_the_rust_client_of_0_7_looks_for() {
-        assert!(Error::unauthenticated("x").message.starts_with("not authenticated: "));
-        assert!(Error::permission_denied("x").message.starts_with("not allowed: "));
-        let lost = crate::LostMajority::new(NodeId(4), 1, 3, crate::GroupId(2));
-        let message = lost.explain(Error::definite(Reason::Timeout, "x")).message;
-        assert!(message.starts_with("no majority: node 4 reaches only 1 of the 3 replicas of group 2;"), "{message}");
     }
 
     #[test]

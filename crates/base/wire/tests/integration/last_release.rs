@@ -6,6 +6,9 @@
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
+/// The fields that this release has removed. "Before upgrading" in the changelog names each.
+const REMOVED: [&str; 1] = ["drover.v1.ChangesResponse.hides_revert_markers"];
+
 /// Describes each definition of a descriptor set in one line.
 fn definitions(descriptors: &[u8]) -> Vec<String> {
     let mut lines = Vec::new();
@@ -46,5 +49,6 @@ fn released_protobuf_definitions_are_unchanged() {
     let mut lost = definitions(include_bytes!("release-0.8.binpb"));
     assert!(!lost.is_empty());
     lost.retain(|definition| !current.contains(definition));
+    lost.retain(|definition| !definition.split(' ').any(|word| REMOVED.contains(&word)));
     assert!(lost.is_empty(), "removed or changed since release 0.8: {lost:#?}");
 }

@@ -2,7 +2,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use drover_catalog::features;
 use drover_fsm::{Command, OracleCeiling};
 use drover_guards::{self as guards, Guard, Place};
 use drover_raftgroup::{Group, Handover, Leadership, reached};
@@ -190,9 +189,7 @@ impl Oracle {
 
     /// Call this after issuing. If there is still no fence, the timestamps precede every write of a standby's follower.
     fn is_fenced(&self) -> bool {
-        let catalog = self.group.fsm().catalog();
-        let catalog = catalog.borrow();
-        catalog.fence().is_some() && catalog.at_least(features::FENCED_TIMESTAMPS)
+        self.group.fsm().catalog().borrow().fence().is_some()
     }
 
     fn step(&self) -> Step {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::features;
 use drover_types::{
     Attempt, End, Interval, Outcome, ReadSet, Reason, TxnId, TxnPrepare, TxnRef, TxnResolve, TxnStatus, TxnWrite,
     Verdict, WriteKind, WriteOp,
@@ -13,25 +12,9 @@ use futures::future::join_all;
 
 use crate::support::*;
 
-async fn upgraded() -> Fixture {
-    let fixture = Fixture::new().await;
-    fixture.coordinator.note_cluster_version(features::BLIND_PREPARES);
-    fixture
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_key_is_blind_at_the_baseline_version() {
-    let fixture = Fixture::new().await;
-    fixture.coordinator.note_cluster_version(features::BASELINE);
-    let start_ts = fixture.now().await;
-    fixture.put("z", "newer").await.unwrap();
-    let error = fixture.commit(request(1, start_ts, vec![set("a", "1"), set("z", "1")], &[])).await.unwrap_err();
-    assert_eq!(error.reason, Reason::TxnConflict, "{error}");
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_unread_key_may_have_a_newer_version() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     let key = |key: &'static str| ReadSet { keys: vec![key.into()], intervals: Vec::new() };
     let range = |start: &'static str, end: &'static str| ReadSet {
         keys: Vec::new(),
@@ -66,7 +49,7 @@ async fn only_an_unread_key_may_have_a_newer_version() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_blind_write_outwaits_a_lock_and_gives_up_its_own_meanwhile() {
     for is_older in [false, true] {
-        let fixture = upgraded().await;
+        let fixture = Fixture::new().await;
         let early = fixture.now().await;
         let late = fixture.now().await;
         let (ours, theirs) = if is_older { (early, late) } else { (late, early) };
@@ -90,7 +73,7 @@ async fn a_blind_write_outwaits_a_lock_and_gives_up_its_own_meanwhile() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_fails_a_key_that_was_read_at_once_and_a_blind_one_at_the_deadline() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     fixture.prepare(1, fixture.now().await, &["b"]).await;
     let start_ts = fixture.now().await;
     let writes = || vec![set("z", "lost"), set("b", "lost"), set("c", "lost")];
@@ -104,7 +87,7 @@ async fn a_lock_fails_a_key_that_was_read_at_once_and_a_blind_one_at_the_deadlin
 
 #[tokio::test(flavor = "multi_thread")]
 async fn blind_writes_of_the_same_keys_in_either_order_all_commit_whole() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     let writer = async |(index, value): (u8, &'static str)| {
         let mut commits = Vec::new();
         for round in 0..5 {
@@ -125,7 +108,7 @@ async fn blind_writes_of_the_same_keys_in_either_order_all_commit_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_blind_prepare_locks_nothing_at_the_new_owner_of_its_keys() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
     let start_ts = fixture.now().await;
     let mutations = vec![set("y", "1"), set("z", "1")];

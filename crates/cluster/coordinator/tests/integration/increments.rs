@@ -16,12 +16,6 @@ pub fn add(key: &'static str, by: i64) -> Mutation {
     Mutation { key: key.into(), update: TxnUpdate::increment(by) }
 }
 
-async fn upgraded() -> Fixture {
-    let fixture = Fixture::new().await;
-    fixture.coordinator.note_cluster_version(features::BLIND_PREPARES);
-    fixture
-}
-
 async fn put_expiring(fixture: &Fixture, key: &'static str, ttl_ms: u64) -> Timestamp {
     let put = WriteKind::Put { key: key.into(), value: "10".into(), ttl_ms: Some(ttl_ms) };
     let Ok(Outcome::Written { commit_ts }) = write(&fixture.group(key), put).await else { panic!() };
@@ -29,15 +23,8 @@ async fn put_expiring(fixture: &Fixture, key: &'static str, ttl_ms: u64) -> Time
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_increment_waits_for_the_cluster_version() {
-    let fixture = Fixture::new().await.with_catalog().await;
-    let error = fixture.commit(request(1, fixture.now().await, vec![add("a", 1)], &[])).await.unwrap_err();
-    assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn concurrent_increments_in_one_group_and_across_groups_all_count_once() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     let start_ts = fixture.now().await;
     let shapes = [
         vec![add("a", 1)],
@@ -62,7 +49,7 @@ async fn concurrent_increments_in_one_group_and_across_groups_all_count_once() {
 /// Hazard H115.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_increment_fails_the_whole_transaction() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     let cases = [("text", "b"), ("text", "z"), ("9223372036854775807", "b"), ("9223372036854775807", "z")];
     for (id, (value, other)) in (1..).zip(cases) {
         fixture.put("a", value).await.unwrap();
@@ -77,7 +64,7 @@ async fn a_failed_increment_fails_the_whole_transaction() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_keeps_its_expiry_and_then_starts_again() {
     for (id, other) in [(1, "b"), (3, "z")] {
-        let fixture = upgraded().await;
+        let fixture = Fixture::new().await;
         put_expiring(&fixture, "a", 50).await;
         let increment =
             async |id| fixture.commit(request(id, fixture.now().await, vec![set(other, ""), add("a", 1)], &[])).await;
@@ -90,7 +77,7 @@ async fn a_counter_keeps_its_expiry_and_then_starts_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sum_whose_counter_expires_before_the_commit_is_not_committed() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     let mut conflicts = 0;
     // The prepare and the commit take about one timestamp each, so the expiry falls between them in one of the rounds.
     for ahead in 0..6 {
@@ -116,7 +103,7 @@ async fn a_sum_whose_counter_expires_before_the_commit_is_not_committed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_duplicate_prepare_reports_the_expiry_of_the_locked_sum() {
-    let fixture = upgraded().await;
+    let fixture = Fixture::new().await;
     put_expiring(&fixture, "a", 50).await;
     let txn = TxnRef { id: TxnId([1; 16]), attempt: Attempt { number: 1, coordinator: 1 } };
     let start_ts = fixture.now().await;
@@ -144,7 +131,7 @@ fn add_ttl(key: &'static str, ttl_ms: u64) -> Mutation {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_increment_with_a_ttl_waits_for_its_cluster_version() {
-    let fixture = upgraded().await.with_catalog().await;
+    let fixture = Fixture::new().await.with_catalog().await;
     let error = fixture.commit(request(1, fixture.now().await, vec![add_ttl("a", 50)], &[])).await.unwrap_err();
     assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
     assert!(error.message.contains("cluster version 0.9"), "{error}");
@@ -173,7 +160,7 @@ async fn only_a_new_counter_gets_the_ttl_of_an_increment() {
 async fn commits_that_wait_for_a_locked_row_do_not_hold_up_their_counter() {
     // The counter is in the row's group or the other, before or after the row, and the row is written or read.
     for (counter, reads_row) in [("a", false), ("z", false), ("z", true)] {
-        let fixture = upgraded().await;
+        let fixture = Fixture::new().await;
         let start_ts = fixture.now().await;
         let holder_ts = fixture.now().await;
         let holder = fixture.prepare(1, holder_ts, &["b"]).await;

@@ -71,7 +71,7 @@ async fn a_blind_write_that_a_reservation_outlasts_has_changed_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reservation_is_a_conflict_for_a_key_that_was_read_and_before_the_cluster_version() {
-    for (version, reads) in [(features::RESERVATION_WAITS, vec!["z"]), (features::BLIND_PREPARES, vec![])] {
+    for (version, reads) in [(features::RESERVATION_WAITS, vec!["z"]), (features::BASELINE, vec![])] {
         let fixture = at_version(version).await;
         let commit = request(2, fixture.now().await, vec![set("a", ""), set("y", ""), set("z", "")], &reads);
         let with_blind_key = while_reserved(&fixture, 3, "z", fixture.commit(commit));

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use drover_catalog::{PolicySetting, Route, features};
+use drover_catalog::{PolicySetting, Route};
 use drover_types::GroupId;
 
 use super::union::{self, Verdict};
@@ -32,8 +32,7 @@ struct Tie<'a> {
 pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
     let wait = cluster.policy.duration(PolicySetting::GroupCooldown).max(shortage_wait(cluster.policy));
-    let routes = linked_routes(cluster).filter(|_| cluster.catalog.at_least(features::FEW_GROUPS));
-    let mut ties: Vec<Tie> = routes.filter_map(|route| tie(cluster, route)).collect();
+    let mut ties: Vec<Tie> = linked_routes(cluster).filter_map(|route| tie(cluster, route)).collect();
     // Of a table and its index, the smaller moves.
     ties.sort_by_key(|tie| cluster.groups[&tie.route.group].record.route_figures(tie.route).bytes);
     for Tie { route, target, need } in ties {

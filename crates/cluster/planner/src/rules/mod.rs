@@ -29,7 +29,7 @@ mod spread;
 mod undo;
 mod union;
 
-use drover_catalog::{BalanceMode, features};
+use drover_catalog::BalanceMode;
 use drover_types::GroupId;
 pub(crate) use join::describe as describe_join;
 pub(crate) use undo::check_split;
@@ -90,8 +90,5 @@ fn balance(round: &mut Round) {
 
 /// Whether each route could be gathered now, and each group joined with another. `None` if a figure is unknown.
 pub(crate) fn joinable(cluster: &Cluster) -> Vec<(Subject, Option<bool>)> {
-    if !cluster.catalog.at_least(features::FEW_GROUPS) {
-        return Vec::new();
-    }
     gather::verdicts(cluster).into_iter().chain(join::verdicts(cluster)).collect()
 }

@@ -62,7 +62,7 @@ fn disks_of_any_size_keep_space_for_a_second_copy_of_any_group() {
         (&[640, 640, 50, 640, 640, 50], "abcabc", 50),
     ];
     for (disks, zones, gibs) in table {
-        let mut world = World::at(features::FEW_GROUPS, disks.len() as u64, &[ABC, ABC]);
+        let mut world = World::at(features::BASELINE, disks.len() as u64, &[ABC, ABC]);
         (1..).zip(disks).for_each(|(node, gibs)| world.machine(node).capacity = gibs * GIB);
         world.zones(zones);
         world.set(GroupCooldown, 0);
@@ -106,7 +106,7 @@ fn an_upgraded_cluster_joins_its_small_groups_busy_ones_first() {
 #[ignore = "deep tier"]
 fn nodes_of_a_terabyte_have_few_replicas_and_repair_them() {
     for nodes in [3, 9, 50] {
-        let mut world = World::at(features::FEW_GROUPS, nodes, &[ABC, ABC]);
+        let mut world = World::at(features::BASELINE, nodes, &[ABC, ABC]);
         (1..=nodes).for_each(|node| world.machine(node).capacity = 2 * TB);
         world.set(GroupCooldown, 0);
         world.set(MergeAfter, 300_000);

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use drover_types::{Error, Expectation, Limits, Reason, ScanLimits, TxnUpdate, Update, WriteKind};
+use drover_wire::proto::v1::distribution_server::{Distribution, DistributionServer};
 use drover_wire::proto::v1::kv_server::{Kv, KvServer};
 use drover_wire::proto::v1::session_answer::Answer;
 use drover_wire::proto::v1::*;
@@ -74,6 +75,7 @@ impl Memory {
                         .with_nodelay(Some(true));
                 tonic::transport::Server::builder()
                     .add_service(SilentCluster(memory.received.clone()))
+                    .add_service(DistributionServer::new(NoRoutes))
                     .add_service(KvServer::new(memory).max_decoding_message_size(64 << 20))
                     .serve_with_incoming(incoming)
                     .await
@@ -231,6 +233,19 @@ impl Rows {
             KeyValue { key: key.clone(), version: Some(Version { value, ..version.clone() }) }
         });
         ScanResponse { entries: entries.collect(), count, cursor, read_ts: self.clock }
+    }
+}
+
+/// A client asks for routes when it connects. Without any, it sends every request to its endpoint.
+struct NoRoutes;
+
+#[tonic::async_trait]
+impl Distribution for NoRoutes {
+    type WatchRoutesStream = futures::stream::Pending<Result<RouteEvent, Status>>;
+    type WatchSplitJobStream = futures::stream::Pending<Result<SplitJobStatus, Status>>;
+
+    async fn list_routes(&self, _: Request<ListRoutesRequest>) -> Result<Response<ListRoutesResponse>, Status> {
+        Ok(Response::new(ListRoutesResponse::default()))
     }
 }
 

@@ -92,7 +92,6 @@ fn bytes_without_token(record: &[u8]) -> usize {
 fn check(keyspace: Option<&Keyspace>) -> Result<(), Error> {
     match keyspace {
         Some(Keyspace { name, quota: Some(quota), .. }) if quota.is_exceeded() => {
-            // The Rust client of 0.7 looks for "is over its quota".
             let message = format!(
                 "keyspace {name} is over its quota of {} bytes; nothing was changed; consume or delete data, or raise \
                  it with `drover keyspace quota {name} --bytes SIZE`",

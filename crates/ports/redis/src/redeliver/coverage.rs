@@ -9,7 +9,6 @@
 
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_catalog::features::REDIS_AUTO_REDELIVERY;
 
 use super::libraries;
 use crate::glob;
@@ -61,7 +60,7 @@ impl Coverage {
         let lists: Vec<_> = lists.collect();
         let has_priority =
             |list: &&Bytes| list.windows(PRIORITY_SEPARATOR.len()).any(|part| part == PRIORITY_SEPARATOR);
-        let is_celery = version >= REDIS_AUTO_REDELIVERY && command == "brpop" && lists.iter().any(has_priority);
+        let is_celery = command == "brpop" && lists.iter().any(has_priority);
         let is_fetch = |list: &[u8]| is_celery || libraries::is_fetch(list, command, version);
         let covered = lists.into_iter().filter(|list| self.matches(list) || (self.is_auto && is_fetch(list)));
         covered.cloned().partition(|list| self.matches(list))
@@ -133,7 +132,7 @@ mod tests {
     fn a_queue_is_covered_only_from_the_cluster_version_at_which_every_node_knows_it() {
         let coverage = Coverage::new(["auto"].into_iter());
         let lists = ["queue:default", "taskiq", "huey.redis.shop"].map(Bytes::from);
-        for (minor, covered) in [(7, 0), (8, 1), (9, 3)] {
+        for (minor, covered) in [(8, 1), (9, 3)] {
             let (_, if_job) = coverage.select("brpop", lists.iter(), Version::new(0, minor));
             assert_eq!(if_job, lists[..covered], "0.{minor}");
         }

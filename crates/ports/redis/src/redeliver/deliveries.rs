@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_catalog::features::{BASELINE, REDIS_AUTO_REDELIVERY, REDIS_MORE_REDELIVERY};
+use drover_catalog::features::{BASELINE, REDIS_MORE_REDELIVERY};
 use drover_kit::adapter::Store;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -154,12 +154,8 @@ pub(crate) async fn claim(client: &Client, store: &Arc<Store>, command: &[Bytes]
 
 /// The cluster version, as far as it matters to redelivery.
 async fn cluster_version(store: &Store) -> Result<Version> {
-    for version in [REDIS_MORE_REDELIVERY, REDIS_AUTO_REDELIVERY] {
-        if store.attachment().has_version(version).await? {
-            return Ok(version);
-        }
-    }
-    Ok(BASELINE)
+    let has_more = store.attachment().has_version(REDIS_MORE_REDELIVERY).await?;
+    Ok(if has_more { REDIS_MORE_REDELIVERY } else { BASELINE })
 }
 
 impl Deliveries {

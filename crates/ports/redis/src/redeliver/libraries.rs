@@ -4,7 +4,7 @@
 //! other programs may use a queue's name, the element must have the library's format too.
 
 use drover_catalog::Version;
-use drover_catalog::features::{REDIS_AUTO_REDELIVERY, REDIS_MORE_REDELIVERY};
+use drover_catalog::features::{BASELINE, REDIS_MORE_REDELIVERY};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -31,11 +31,11 @@ enum Elements {
 
 static QUEUES: [Queues; 7] = [
     // Celery, celery-node and other writers of its protocol
-    Queues { pattern: "celery*", commands: &["brpop"], elements: Elements::CeleryTasks, since: REDIS_AUTO_REDELIVERY },
+    Queues { pattern: "celery*", commands: &["brpop"], elements: Elements::CeleryTasks, since: BASELINE },
     // Sidekiq
-    Queues { pattern: "queue:*", commands: &["brpop"], elements: Elements::SidekiqJobs, since: REDIS_AUTO_REDELIVERY },
+    Queues { pattern: "queue:*", commands: &["brpop"], elements: Elements::SidekiqJobs, since: BASELINE },
     // RQ
-    Queues { pattern: "rq:queue:*", commands: &["blpop"], elements: Elements::All, since: REDIS_AUTO_REDELIVERY },
+    Queues { pattern: "rq:queue:*", commands: &["blpop"], elements: Elements::All, since: BASELINE },
     // RQ in burst mode. Its lists `rq:queue:_compact:*` are not queues.
     Queues { pattern: "rq:queue:[^_]*", commands: &["lpop"], elements: Elements::All, since: REDIS_MORE_REDELIVERY },
     // Huey

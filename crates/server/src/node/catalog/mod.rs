@@ -29,8 +29,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::standby::ROUTE_LEASE;
-use drover_catalog::{Meta, features};
+use drover_catalog::Meta;
 use drover_coordinator::{Coordinator, RouteCache};
 use drover_raftgroup::Group;
 use drover_tls::Dialer;
@@ -94,32 +93,22 @@ pub async fn follow_nodes(me: String, seeds: Vec<String>, caches: CatalogCaches,
     }
 }
 
-/// Publishes whether the caches keep up with the catalog's leader, and renews the lease on the routes while the cluster
-/// version needs one. Returns if the caches are of a lost timeline.
+/// Publishes whether the caches keep up with the catalog's leader. Returns if the caches are of a lost timeline.
 async fn check_caches(coordinator: &Coordinator, caches: &CatalogCaches, confirmed: &watch::Sender<bool>) {
     let position =
         || Position { revision: caches.topology.current().revision, routes: caches.routes.current().version() };
     let mut timeline = TimelineCheck::default();
-    coordinator.set_route_lease(Some(Instant::now()));
     loop {
-        let began = Instant::now();
         let before = position();
         let meta = read_meta(coordinator).await;
         if timeline.is_lost(coordinator, caches, before, meta.as_deref()).await {
             return;
         }
         let leader = meta.as_deref().map(Position::of);
-        let needs_lease = meta.as_ref().is_none_or(|meta| meta.cluster_version < Some(features::FENCED_TIMESTAMPS));
-        if !needs_lease {
-            coordinator.set_route_lease(None);
-        }
         // Compare only after the pause, so that a change that is on its way does not count as missing.
         tokio::time::sleep(POLL_INTERVAL).await;
         let cached = position();
         let passed = cached.has_reached(leader);
-        if passed && needs_lease {
-            coordinator.set_route_lease(Some(began + ROUTE_LEASE));
-        }
         if confirmed.send_if_modified(|flag| std::mem::replace(flag, passed) != passed) && !passed {
             tracing::debug!(?cached, ?leader, "the cached catalog may be stale; watching all nodes");
         }

@@ -19,12 +19,13 @@ use tokio::sync::watch;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Marks each leadership of `group`, once the cluster `version` allows it. Runs until it is dropped.
+/// Marks each leadership of `group`, once the cluster `version` has reached the baseline. A cluster below it may return to
+/// a release that cannot read the marks. Runs until it is dropped.
 pub async fn mark_leaderships(group: Arc<Group>, peers: Arc<PeerPool>, mut version: watch::Receiver<Version>) {
     // Skip waiting for the cluster version if a landmark exists, which proves that the version is high enough. A node
     // that has just started may accept writes before it has read the version.
     let is_marked = group.fsm().landmarks(u64::MAX).await.is_ok_and(|(landmarks, _)| !landmarks.is_empty());
-    if !is_marked && version.wait_for(|version| *version >= features::LEADERSHIP_MARKS).await.is_err() {
+    if !is_marked && version.wait_for(|version| *version >= features::BASELINE).await.is_err() {
         return;
     }
     loop {

@@ -25,7 +25,7 @@ use std::sync::{Arc, Weak};
 
 pub use bootstrap::founding;
 use bootstrap::voters;
-use drover_catalog::{CatalogCommand, Version, features};
+use drover_catalog::{CatalogCommand, Version};
 use drover_config::{Config, ReadMode};
 use drover_coordinator::oracle::{OracleClient, OracleOptions};
 use drover_coordinator::{Coordinator, GroupDirectory};
@@ -162,6 +162,7 @@ impl Replicas {
         let version = parts.sole_founder.then(super::build_version).transpose().map_err(NodeError::Failed)?;
         let joins = config.bootstrap.groups.is_empty();
         let options = group_options(config, parts.data.promised_ms(millis(config.raft.election_max))?);
+        parts.peers.share_votes(&parts.log.votes(), &parts.time.wall);
         Ok(Self {
             node: config.node.id,
             env,
@@ -196,17 +197,11 @@ impl Replicas {
         self.env.persist_spans();
     }
 
-    /// Returns a function that lets the leaders log, and the peers send, what a cluster version allows.
+    /// Returns a function that lets the leaders log what a cluster version allows.
     pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
-        let peers = Arc::clone(&self.parts.peers);
-        let votes = self.parts.log.votes();
         let known = self.version.clone();
-        let wall = Arc::clone(&self.parts.time.wall);
         move |version| {
             known.send_replace(version);
-            if version >= features::VOTE_COUNTS {
-                peers.share_votes(&votes, &wall);
-            }
         }
     }
 

@@ -20,7 +20,7 @@ use std::time::Instant;
 
 use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
-    PlacementCommand, Policy, PolicySetting, RequestId, Version, features,
+    PlacementCommand, Policy, PolicySetting, RequestId,
 };
 use drover_front::Front;
 use drover_planner::{Subject, check_decommission, check_retire, explain, group_bytes, place_group, plan};
@@ -41,9 +41,8 @@ pub(crate) struct BalanceService {
 
 impl BalanceService {
     pub async fn policy(&self, request: v1::GetPolicyRequest) -> Result<v1::BalancePolicy, Error> {
-        let (mut policy, version) = read_meta(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
-        let is_derived =
-            version >= Some(features::FEW_GROUPS) && !policy.values.contains_key(&PolicySetting::GroupBytes);
+        let mut policy = read_policy(&self.nodes.view().front, deadline(request.timeout_ms)).await?;
+        let is_derived = !policy.values.contains_key(&PolicySetting::GroupBytes);
         if is_derived {
             let bytes = group_bytes(&policy, &self.nodes.all().await);
             policy.values.insert(PolicySetting::GroupBytes, bytes);
@@ -202,21 +201,13 @@ impl BalanceService {
 
 /// Reads the balance policy.
 pub(crate) async fn read_policy(front: &Front, deadline: Instant) -> Result<Policy, Error> {
-    Ok(read_meta(front, deadline).await?.0)
-}
-
-/// Reads the balance policy and the cluster version.
-async fn read_meta(front: &Front, deadline: Instant) -> Result<(Policy, Option<Version>), Error> {
     let mut policy = Policy::default();
-    let mut version = None;
     for row in front.coordinator().catalog_rows(CatalogPart::Meta, u32::MAX, deadline).await? {
-        match row {
-            CatalogRow::Policy(stored) => policy = stored,
-            CatalogRow::Meta(meta) => version = meta.cluster_version,
-            _ => {}
+        if let CatalogRow::Policy(stored) = row {
+            policy = stored;
         }
     }
-    Ok((policy, version))
+    Ok(policy)
 }
 
 /// Returns the catalog's refusal of `command`, or else whether it is a new change that the planner should check too.

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use drover_catalog::standby::{Fence, Phase, Progress, Standby, StandbyCommand, StandbyStep};
-use drover_catalog::{CatalogCommandKind, RequestId, features};
+use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_front::FOLLOWER;
 use drover_types::{Error, PhysicalMs, Reason, Timestamp};
 use drover_wire::WireError;
@@ -12,7 +12,7 @@ use drover_wire::proto::v1::change_standby_request::Step;
 use drover_wire::proto::v1::standby::State;
 
 use super::{KeyspacesService, after_change};
-use crate::services::command::{actor, request_id, require_version};
+use crate::services::command::{actor, request_id};
 use crate::services::lineage;
 
 impl KeyspacesService {
@@ -28,7 +28,6 @@ impl KeyspacesService {
         let epoch = command.epoch;
         let is_report = matches!(command.step, StandbyStep::Report(_));
         let is_last = command.step == StandbyStep::Finish;
-        require_version(&self.0, command.since(), deadline).await?;
         self.0.run_catalog(RequestId::default(), actor(named), CatalogCommandKind::Standby(command), deadline).await?;
         if is_report {
             return Ok(v1::Standby::default());
@@ -50,7 +49,6 @@ impl KeyspacesService {
     ) -> Result<v1::KeyspacesStatus, Error> {
         let id = request_id(&request.request_id)?;
         let stopped = request.stopped;
-        require_version(&self.0, features::STOP_WRITES, deadline).await?;
         self.0.run_catalog(id, actor(request.actor), CatalogCommandKind::StopWrites(stopped), deadline).await?;
         let fence = self.fence(|fence| stopped && fence.is_stop, deadline).await.map_err(|error| {
             let message = format!("{}; the change is recorded, but may not be in force; repeat it", error.message);

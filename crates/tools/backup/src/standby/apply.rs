@@ -7,8 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_catalog::features;
-use drover_catalog::standby::{FIRST_WRITE_DELAY, MAX_POSITION_BYTES};
+use drover_catalog::standby::MAX_POSITION_BYTES;
 use drover_client::Timestamp;
 
 use super::Applied;
@@ -58,8 +57,7 @@ impl Claim {
         runner.progress.update(|status| *status = Status::default());
         // Read and check everything first, so that a damaged or pruned backup mostly fails before the first change.
         let version = self.connection.version().await?;
-        let is_current = version >= Some(features::STANDBY_REPORTS);
-        self.wait_until_after(target.job.at, is_current).await?;
+        self.wait_until_after(target.job.at).await?;
         let found = self.connection.keyspaces().await?;
         let Round { job, is_reversible, drops, keyspaces, staged, reads, during, applied, mut warnings } =
             Round::new(catalog, target, &self.position, &found, self.progress.consistent_at.is_some())?;
@@ -73,16 +71,12 @@ impl Claim {
         let settings = runner.repository.manifest(target).await?.read_settings(&runner.repository.identities)?;
         let update = Update::new(settings, &applied, &self.position.imported)?;
         self.check_limits(&runner, &job, &sources).await?;
-        // A node that has missed the claim must notice that before there is part of a round to show.
-        if version < Some(features::FENCED_TIMESTAMPS) && self.progress.position.is_empty() {
-            tokio::time::sleep(FIRST_WRITE_DELAY).await;
-        }
 
         // Save the position first, so that a crash leaves the rows marked partial.
         self.is_spent = true;
         self.position = during;
         self.progress.source = applied.cluster.clone();
-        self.progress.period_ms = if is_current { Period::of(catalog, &target.job).ms } else { 0 };
+        self.progress.period_ms = Period::of(catalog, &target.job).ms;
         self.progress.consistent_at.take_if(|_| !is_reversible);
         self.record().await?;
 
@@ -96,7 +90,7 @@ impl Claim {
         let settings = update.map(|update| update.announce(&mut self.position.imported));
         let whole =
             Position { applied: Some(applied.clone()), partial: None, staged, settings, ..self.position.clone() };
-        self.commit(whole, is_current).await?;
+        self.commit(whole).await?;
         warnings.extend(self.finish().await?);
         Ok(Applied { backup: applied, rows, compared, warnings })
     }
@@ -124,9 +118,9 @@ impl Claim {
     /// Commits the round by saving `position` with its pending steps. If the cluster cannot store it, this releases the
     /// snapshot of the previous backup instead, so that a promotion without the repository is refused until the round
     /// ends.
-    async fn commit(&mut self, position: Position, may_store: bool) -> Result<()> {
+    async fn commit(&mut self, position: Position) -> Result<()> {
         if position.is_unfinished() {
-            let is_stored = may_store && position.encode().len() <= MAX_POSITION_BYTES;
+            let is_stored = position.encode().len() <= MAX_POSITION_BYTES;
             // Staging releases the held snapshot too: a keyspace that replaces one of the same name would look empty at
             // that snapshot.
             let has_staged = position.staged.as_ref().is_some_and(|staged| !staged.is_empty());
@@ -184,11 +178,11 @@ impl Claim {
     }
 
     /// Waits until the standby's clock has passed `at`. Otherwise keys would outlive their expiry, and times stored by
-    /// the protocol ports would be in the future. If `may_store`, it also records how far the source's clock is ahead,
+    /// the protocol ports would be in the future. It also records how far the source's clock is ahead,
     /// which a promotion needs.
-    async fn wait_until_after(&mut self, at: Timestamp, may_store: bool) -> Result<()> {
+    async fn wait_until_after(&mut self, at: Timestamp) -> Result<()> {
         let mut now = self.connection.now().await?;
-        if may_store && self.position.note_lead(at, now) && self.position.applied.is_some() {
+        if self.position.note_lead(at, now) && self.position.applied.is_some() {
             self.record().await?;
         }
         while now <= at {

@@ -5,7 +5,7 @@
 
 use drover_catalog::keyspace::Keyspaces;
 use drover_catalog::lineage::Break;
-use drover_catalog::{Version, features};
+use drover_catalog::{Version, features, legacy};
 use drover_types::Timestamp;
 
 use super::evidence::Evidence;
@@ -17,7 +17,7 @@ use super::evidence::Evidence;
 pub fn add(evidence: &Evidence, mut map: Keyspaces, issued_until: Timestamp, ceiling: Timestamp) -> Keyspaces {
     let version = evidence.catalog.and_then(|catalog| catalog.cluster_version);
     let allows = |feature: Version| version.is_none_or(|(major, minor)| Version::new(major, minor) >= feature);
-    if !allows(features::HISTORY_IDS) {
+    if !allows(legacy::LINEAGES) {
         return map;
     }
     if map.version().0 == 0 {

@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU64;
 
-use drover_catalog::standby::FIRST_WRITE_DELAY;
 use drover_client::{NodeId, Reason, WatchQuery};
 use drover_guards::Place;
 use drover_wire::proto::v1::ChangeStandbyRequest;
@@ -11,26 +10,11 @@ use rustix::process::Signal;
 
 use super::standby::{signal, two_sites};
 use super::*;
-use crate::compat::released_binary;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_has_missed_the_claim_shows_nothing_of_a_round() {
-    miss_the_claim(Site::start(one_node()).await, Duration::ZERO).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "deep tier"]
-async fn a_node_that_has_missed_the_claim_shows_nothing_of_a_round_at_the_last_releases_version() {
-    let cluster = one_node().prepare().unwrap();
-    cluster.nodes()[0].set_binary(Some(released_binary()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    let standby = Site::of(cluster).await;
-    eventually("the cluster version to allow holds", async || standby.client.holds().await).await;
-    miss_the_claim(standby, FIRST_WRITE_DELAY).await;
-}
-
-/// Adds a node that gets no routes. Then claims the cluster and, after `delay`, writes as a follower does.
-async fn miss_the_claim(mut standby: Site, delay: Duration) {
+    // Add a node that gets no routes. Then claim the cluster, and write as a follower does.
+    let mut standby = Site::start(one_node()).await;
     let stale = standby.cluster.join().await.unwrap();
     let reader = standby.cluster.client_of(stale).await.unwrap().with_deadline(TIMEOUT);
     let mut watch = reader.watch(WatchQuery::new(Interval::all())).await.unwrap();
@@ -40,7 +24,6 @@ async fn miss_the_claim(mut standby: Site, delay: Duration) {
     let follower = current.as_follower(NonZeroU64::MIN).await.unwrap();
     let claim = ChangeStandbyRequest { step: Step::Follow.into(), epoch: 1, ..Default::default() };
     follower.change_standby(&claim).await.unwrap();
-    tokio::time::sleep(delay).await;
     follower.put("half", "1").await.unwrap();
 
     let mut begin = std::pin::pin!(reader.now());

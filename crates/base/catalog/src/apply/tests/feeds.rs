@@ -39,7 +39,7 @@ fn deleting_a_user_breaks_its_feeds_and_a_log_of_0_8_still_deletes_them() {
     let broken = ("ada".to_owned(), Some("its user was deleted".to_owned()));
     let kept = ("bob".to_owned(), None);
     assert_eq!(after_deleting_a_user(features::FEEDS_OUTLIVE_USERS), [broken, kept.clone()]);
-    assert_eq!(after_deleting_a_user(features::FEEDS), [kept]);
+    assert_eq!(after_deleting_a_user(features::BASELINE), [kept]);
 }
 
 #[test]

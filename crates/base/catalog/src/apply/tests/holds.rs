@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::apply::backups::MAX_REPOSITORIES;
-use crate::{Hold, LastBackup, MAX_HOLDS, features, legacy};
+use crate::{Hold, LastBackup, MAX_HOLDS, legacy};
 
 const ABSENT: Result<CatalogReply, CatalogRefusal> = Ok(CatalogReply::Done { changed: false });
 
@@ -206,7 +206,7 @@ fn a_partial_backup_advances_only_a_label_of_its_own_keys() {
         (unknown, part, true),
         (whole, unknown, true),
     ] {
-        let mut world = World::at_version(features::BACKUP_SCOPES);
+        let mut world = World::at_version(legacy::LINEAGES);
         world.hold(100, of(old, 10)).unwrap();
         assert_eq!(world.hold(100, of(new, 20)).is_ok(), advances, "{old:?} {new:?}");
         let last = world.catalog.last_backups().next().unwrap();

@@ -1,7 +1,7 @@
 use drover_types::{ClusterId, Interval, KeyspaceId};
 
 use super::*;
-use crate::features;
+use crate::legacy;
 use crate::lineage::Descent::{self, Promotion, Recovery, Restore, Upgrade};
 use crate::lineage::{ClusterHistory, HistoryId, Lineage, LineageCommand, MAX_ANCESTORS};
 use crate::standby::StandbyStep;
@@ -79,14 +79,14 @@ fn the_heir_of_an_upgraded_cluster_descends_from_no_other_founding_with_its_clus
 fn only_an_upgraded_cluster_owns_the_backups_without_a_history() {
     let cluster = ClusterId([1; 16]);
     let old = Version::new(0, 7);
-    let mut new = World::at_version(features::HISTORY_IDS);
+    let mut new = World::at_version(legacy::LINEAGES);
     assert!(new.identify(1) && new.identify(2));
     assert_eq!(new.lineage().of_cluster(cluster), founded(1, 1));
     assert!(!founded(1, 1).continues(&ClusterHistory::unknown(cluster)));
 
     let mut world = World::at_version(old);
     assert!(!world.identify(1) && world.catalog.keyspace_registry().is_none());
-    world.register_all(1..=3, features::HISTORY_IDS);
+    world.register_all(1..=3, legacy::LINEAGES);
     world.stabilize();
     assert!(world.identify(1));
     let upgraded = world.lineage().of_cluster(cluster);
@@ -125,12 +125,12 @@ fn a_restore_is_recorded_once_and_its_break_waits_for_the_groups() {
 fn a_cluster_that_takes_the_data_of_its_descendant_keeps_its_id_unless_it_is_a_standby() {
     let own = child(&ClusterHistory::unknown(ClusterId([9; 16])), Upgrade, 9, 9);
     let descendant = child(&own, Promotion, 2, 2);
-    let mut live = World::at_version(features::HISTORY_IDS);
+    let mut live = World::at_version(legacy::LINEAGES);
     assert!(live.identify(9) && live.operate(descend(&descendant, None, &["default"])));
     assert_eq!((live.lineage().id, live.oldest().len()), (own.id, 1));
     assert_eq!(live.lineage().ancestors, founded(2, 2).bequeath(Restore, ts(5)));
 
-    let mut standby = World::at_version(features::HISTORY_IDS);
+    let mut standby = World::at_version(legacy::LINEAGES);
     assert!(standby.identify(9) && standby.claim(7, 0, StandbyStep::Claim { promotes: false }));
     assert!(standby.claim(8, 1, StandbyStep::Claim { promotes: true }));
     assert!(standby.operate(descend(&descendant, Some(8), &[])));
@@ -139,7 +139,7 @@ fn a_cluster_that_takes_the_data_of_its_descendant_keeps_its_id_unless_it_is_a_s
 
 #[test]
 fn only_the_promoting_follower_records_a_descent_and_the_end_of_the_promotion_adds_the_break() {
-    for (version, breaks) in [(features::HISTORY_IDS, vec![u64::MAX]), (Version::new(0, 7), vec![])] {
+    for (version, breaks) in [(legacy::LINEAGES, vec![u64::MAX]), (Version::new(0, 7), vec![])] {
         let mut world = World::at_version(version);
         let is_recorded = !breaks.is_empty();
         assert!(world.claim(7, 0, StandbyStep::Claim { promotes: false }));

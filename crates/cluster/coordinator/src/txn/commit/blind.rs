@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::features;
 use drover_fsm::gate::blind;
 use drover_raftgroup::{KeyQueues, KeyTurn};
 use drover_types::{Error, GroupId, Mutation};
@@ -79,7 +78,7 @@ impl CommitAttempt<'_> {
         // proof of the commit, even from an entry that was never committed.
         let needs_marker_in_decision = group == plan.primary && mutations[0].key != self.primary();
         // Starting a large transaction again costs too much, so it reserves its keys instead.
-        if self.is_chunked || needs_marker_in_decision || !self.coordinator.has_feature(features::BLIND_PREPARES) {
+        if self.is_chunked || needs_marker_in_decision {
             return Vec::new();
         }
         blind::flags(mutations, &plan.parts[&group].reads)

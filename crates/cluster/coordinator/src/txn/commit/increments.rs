@@ -17,13 +17,13 @@ pub(super) fn counters(mutations: &[Mutation]) -> impl Iterator<Item = &Bytes> {
 }
 
 impl Coordinator {
-    /// Refuses an increment while a replica may run a release that applies it differently.
+    /// Refuses an increment with a TTL while a replica may run a release that applies it differently.
     pub(super) async fn check_increment(&self, ttl_ms: Option<u64>, deadline: Instant) -> Result<(), Error> {
         self.check_ttl_ms(ttl_ms)?;
-        let (feature, what) = match ttl_ms {
-            None => (features::BLIND_PREPARES, "an increment"),
-            Some(_) => (features::TXN_INCREMENT_TTLS, "an increment with a TTL"),
-        };
+        if ttl_ms.is_none() {
+            return Ok(());
+        }
+        let feature = features::TXN_INCREMENT_TTLS;
         // A node that has just started, or whose cluster has just been upgraded, may not have read the version yet.
         if !self.has_feature(feature)
             && let Some(version) = Box::pin(self.read_meta(deadline)).await?.and_then(|meta| meta.cluster_version)
@@ -34,8 +34,8 @@ impl Coordinator {
             return Ok(());
         }
         let message = format!(
-            "{what} in a transaction needs cluster version {feature}; nothing was changed; finish the upgrade (see \
-             `drover compat show`), or read and put the key"
+            "an increment with a TTL in a transaction needs cluster version {feature}; nothing was changed; finish the \
+             upgrade (see `drover compat show`), or read and put the key"
         );
         Err(Error::definite(Reason::FailedPrecondition, message))
     }

@@ -234,7 +234,6 @@ async fn an_increment_counts_once_on_either_side_of_the_switch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_increments_a_counter_that_is_only_in_the_fallback() {
     let adoption = Adoption::new("app/").await;
-    adoption.coordinator.note_cluster_version(drover_catalog::features::BLIND_PREPARES);
     for key in ["m", "n"] {
         adoption.run(APP, put(key, "40")).await.unwrap();
     }

@@ -113,7 +113,7 @@ impl World {
 
     /// Raises the cluster version.
     pub fn upgrade(&mut self) {
-        self.version = features::FEW_GROUPS;
+        self.version = features::BASELINE;
         let settle_ms = self.catalog.settings().unwrap().settle_ms;
         let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
         for (n, node) in nodes.iter().chain(&nodes[..1]).enumerate() {
@@ -128,7 +128,7 @@ impl World {
 
     /// A cluster without a policy.
     pub fn upgraded(nodes: u64, groups: &[&[u64]]) -> Self {
-        Self::found(features::FEW_GROUPS, nodes, groups)
+        Self::found(features::BASELINE, nodes, groups)
     }
 
     fn found(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {

@@ -2,7 +2,7 @@ use drover_catalog::access::{AccessRow, Grant};
 use drover_catalog::keyspace::KeyspaceState::{self, Alias, Complete, Copying, Dropping, Paused, Switching};
 use drover_catalog::keyspace::{FreedPrefix, Keyspace, Keyspaces, Revisions, Served};
 use drover_catalog::legacy;
-use drover_catalog::{Catalog, CatalogRow, features};
+use drover_catalog::{Catalog, CatalogRow};
 use drover_types::{End, Interval, KeyspaceId, Marker};
 
 use super::*;
@@ -97,7 +97,7 @@ fn a_recovery_records_its_descent_and_the_breaks_outlive_the_catalog() {
     assert_eq!((parent.cluster, parent.id, parent.descent), (plan.old_cluster, None, Descent::Recovery));
 
     // Its cluster version is what the keyspaces prove, so the next recovery may not write a history.
-    assert!(!catalog.at_least(features::HISTORY_IDS));
+    assert!(!catalog.at_least(legacy::LINEAGES));
     assert_eq!(lineage(&rebuild(&catalog, &plan).unwrap()), lineage(&catalog));
 }
 
