@@ -67,7 +67,8 @@ struct Flow<S> {
 /// Runs a replication stream to a peer, if it is known.
 pub(crate) fn stream_append<S>(
     peer: Result<Arc<Peer>, CallError>,
-    to: (GroupId, ReplicaId),
+    group: GroupId,
+    replica: ReplicaId,
     floor: VersionFloor,
     tuning: Tuning,
     requests: S,
@@ -76,7 +77,7 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
     let start = async move {
-        match Flow::open(peer, to, floor, tuning, requests).await {
+        match Flow::open(peer, group, replica, floor, tuning, requests).await {
             Err(error) => stream::once(async { Err(error) }).boxed(),
             Ok(flow) => stream::unfold(Some(Box::new(flow)), |flow| async move { flow?.next().await }).boxed(),
         }
@@ -90,7 +91,8 @@ where
 {
     async fn open(
         peer: Result<Arc<Peer>, CallError>,
-        (group, replica): (GroupId, ReplicaId),
+        group: GroupId,
+        replica: ReplicaId,
         floor: VersionFloor,
         tuning: Tuning,
         requests: S,

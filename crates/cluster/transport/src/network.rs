@@ -202,7 +202,7 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         let peer = pool.peer(self.node);
         let tuning = pool.options().tuning.clone();
         let responses: BoxStream<'s, _> =
-            append_stream::stream_append(peer, (*group, self.replica), floor.clone(), tuning, input);
+            append_stream::stream_append(peer, *group, self.replica, floor.clone(), tuning, input);
         Box::pin(std::future::ready(Ok(responses)))
     }
 
@@ -244,11 +244,11 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let GroupNetworkFactory { pool, group, floor, .. } = &self.shared;
-        let to = (*group, self.replica);
+        let to = snapshot::Recipient { node: self.node, group: *group, replica: self.replica };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(pool, self.node, to, floor, &mut self.listing, vote, snapshot) => {
+            sent = snapshot::send(pool, to, floor, &mut self.listing, vote, snapshot) => {
                 sent.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
             }
         }

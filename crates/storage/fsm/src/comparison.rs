@@ -64,7 +64,7 @@ impl Shared {
         let shared = Arc::clone(self);
         let view = self.cell.view();
         aside(move || {
-            let hashed = shared.hash(&view, (&cursor[..], SPAN_BYTES));
+            let hashed = shared.hash(&view, &cursor, SPAN_BYTES);
             drop((view, shared));
             done.send_replace(hashed.ok());
         });

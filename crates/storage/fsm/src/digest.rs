@@ -81,7 +81,7 @@ impl Shared {
 
     /// Hashes a whole view in steps, while garbage collection is held. Blocks.
     fn hash_all(self: &Arc<Self>, index: u64, view: &View) -> Result<Digest, Error> {
-        let (mut sum, mut cursor) = self.hash(view, (&[], STEP_BYTES))?;
+        let (mut sum, mut cursor) = self.hash(view, &[], STEP_BYTES)?;
         while !cursor.is_empty() {
             // A large store takes many minutes. Each retry after a timeout would otherwise add another scan, and a
             // replica that has stopped could not close its store.
@@ -89,7 +89,7 @@ impl Shared {
                 let message = "a later digest of the group has replaced this one; request one at a time";
                 return Err(Error::definite(Reason::FailedPrecondition, message));
             }
-            let (step, next) = self.hash_held(view, (&cursor, STEP_BYTES), &mut || ())?;
+            let (step, next) = self.hash_held(view, &cursor, STEP_BYTES, &mut || ())?;
             sum = Digest { hash: sum.hash.wrapping_add(step.hash), rows: sum.rows + step.rows };
             cursor = next;
         }
@@ -98,10 +98,10 @@ impl Shared {
 
     /// Hashes a span of a view's data, records, locks and control state, excluding anything GC may drop. Also returns
     /// the next cursor. Blocks.
-    pub(crate) fn hash(&self, view: &View, span: (&[u8], usize)) -> Result<(Digest, Vec<u8>), Error> {
+    pub(crate) fn hash(&self, view: &View, cursor: &[u8], budget_bytes: usize) -> Result<(Digest, Vec<u8>), Error> {
         // Compactions ignore snapshots, so a later safe point may have removed versions that this digest counts.
         let mut is_intact = true;
-        let hashed = self.hash_held(view, span, &mut || {
+        let hashed = self.hash_held(view, cursor, budget_bytes, &mut || {
             let now = self.cell.view();
             is_intact = now.state.owned == view.state.owned && now.snapshot.kept() == view.snapshot.kept();
         })?;
@@ -116,13 +116,16 @@ impl Shared {
     fn hash_held(
         &self,
         view: &View,
-        span: (&[u8], usize),
+        cursor: &[u8],
+        budget_bytes: usize,
         on_pinned: &mut dyn FnMut(),
     ) -> Result<(Digest, Vec<u8>), Error> {
-        view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], span, on_pinned).map_err(|error| {
-            self.report_failure(Severity::of(&error), &error.to_string());
-            Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}"))
-        })
+        view.snapshot.digest_span(&scopes(view), &[MetaKey::GroupState], cursor, budget_bytes, on_pinned).map_err(
+            |error| {
+                self.report_failure(Severity::of(&error), &error.to_string());
+                Error::definite(Reason::ReplicaStopped, format!("the digest failed: {error}"))
+            },
+        )
     }
 }
 

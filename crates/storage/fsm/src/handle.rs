@@ -296,8 +296,8 @@ impl Shared {
             self.flush()?;
             *durable = imports;
         }
-        let cursors = (&table.from[..], (!table.to.done).then_some(&table.to.cursor[..]));
-        Ok(self.tables.ingest_between(table.file, current.home.store(), &table.rows, interval, cursors)?)
+        let to = (!table.to.done).then_some(&table.to.cursor[..]);
+        Ok(self.tables.ingest_between(table.file, current.home.store(), &table.rows, interval, &table.from, to)?)
     }
 
     /// Reports the error in `done`, if any, before it stops Raft.

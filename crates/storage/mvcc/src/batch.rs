@@ -133,7 +133,7 @@ impl<'a> Batch<'a> {
         if own.as_ref().is_some_and(|(commit_ts, _)| *commit_ts == at) || self.is_version_hidden(&prefix) {
             return Ok(own);
         }
-        let base = self.store.rows.version((&self.base, self.began_at), &prefix, at)?;
+        let base = self.store.rows.version(&self.base, self.began_at, &prefix, at)?;
         Ok(match (own, base) {
             (Some(own), Some(base)) => Some(if own.0 >= base.0 { own } else { base }),
             (own, base) => own.or(base),

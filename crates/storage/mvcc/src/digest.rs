@@ -76,7 +76,8 @@ pub(crate) fn compute(
     scopes: &[DigestScope],
     kept: &KeptHistory,
     meta: &[MetaKey],
-    (cursor, mut budget): (&[u8], usize),
+    cursor: &[u8],
+    mut budget: usize,
     on_pinned: &mut dyn FnMut(),
 ) -> Result<(Digest, Vec<u8>), StoreError> {
     let safe_points = SafePoints::new(scopes.iter().map(|s| (s.shard, &s.interval, s.safe_point)), kept);

@@ -54,13 +54,13 @@ pub struct TrackedChunk {
 /// Selects the versions to export. For each key, these are all versions above the safe point, plus the newest one at or
 /// below it unless that is a tombstone or has expired by the safe point. Replicas therefore export the same rows
 /// regardless of their garbage collection progress.
-struct VersionSelector {
+pub(crate) struct VersionSelector {
     ranker: Ranker,
     safe_points: SafePoints,
 }
 
 impl VersionSelector {
-    fn new(shard: ShardId, safe_point: Timestamp, kept: &KeptHistory) -> Self {
+    pub(crate) fn new(shard: ShardId, safe_point: Timestamp, kept: &KeptHistory) -> Self {
         let safe_points = SafePoints::new([(shard, &Interval::all(), safe_point)].into_iter(), kept);
         Self { ranker: Ranker::default(), safe_points }
     }
@@ -88,12 +88,11 @@ pub(crate) fn chunk(
     kind: RowKind,
     shard: ShardId,
     interval: &Interval,
-    (safe_point, kept): (Timestamp, &KeptHistory),
+    selector: VersionSelector,
     after: &[u8],
     budget: ExportBudget,
 ) -> Result<ExportChunk, StoreError> {
     let range = PhysicalRange::new(shard, interval);
-    let selector = VersionSelector::new(shard, safe_point, kept);
     read_chunk(view.rows(kind.family(), &range, Caching::Bypass), kind, shard, &range.lower, selector, after, budget)
 }
 

@@ -90,7 +90,7 @@ pub use meta::MetaKey;
 pub use record::{RecordKind, RecordPosition, RecordRow};
 pub use row::{BadRow, RawRow, RowChecksum, RowKind};
 pub use sizes::SizeEstimator;
-pub use snapshot::StoreSnapshot;
+pub use snapshot::{CommitRange, LiveRead, StoreSnapshot};
 pub use stats::{IntervalSize, StoreStats};
 pub use store::GroupStore;
 pub use sweep::SweepProgress;

@@ -139,7 +139,8 @@ impl RowCache {
     /// Like [`View::version`]. The view must contain every write through `sequence`, and no later one but a sweep's.
     pub fn version(
         &self,
-        (view, sequence): (&View<'_>, Sequence),
+        view: &View<'_>,
+        sequence: Sequence,
         prefix: &[u8],
         at: Timestamp,
     ) -> Result<Option<(Timestamp, Stored)>, StoreError> {

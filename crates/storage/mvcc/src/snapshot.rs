@@ -13,7 +13,7 @@ use crate::derived::{HeadScan, LiveScan, VisitHead};
 use crate::digest::{self, Digest, DigestScope};
 use crate::engine::Family;
 use crate::error::StoreError;
-use crate::export::{self, ChecksumScan, ExportBudget, ExportChunk, TrackedChunk};
+use crate::export::{self, ChecksumScan, ExportBudget, ExportChunk, TrackedChunk, VersionSelector};
 use crate::kept::KeptHistory;
 use crate::lock::{LockVisit, each_lock, visit_lock};
 use crate::marks::CopyMarks;
@@ -25,6 +25,27 @@ use crate::store::GroupStore;
 use crate::strays;
 use crate::value::Stored;
 use crate::view::{Caching, View};
+
+/// The commit timestamps in `(after, through]`.
+#[derive(Debug, Clone, Copy)]
+pub struct CommitRange {
+    /// The exclusive lower bound.
+    pub after: Timestamp,
+    /// The inclusive upper bound.
+    pub through: Timestamp,
+}
+
+/// What [`StoreSnapshot::scan_live`] reads.
+#[derive(Debug, Clone, Copy)]
+pub struct LiveRead {
+    /// The read timestamp.
+    pub at: Timestamp,
+    /// Keys that are deleted or expired by this time may be skipped. At most `at`. If a version at or below it is
+    /// written after the snapshot, its key may be skipped too.
+    pub dead_by: Timestamp,
+    /// Whether to visit the keys in descending order.
+    pub reverse: bool,
+}
 
 self_cell!(
     struct OwnedView {
@@ -83,7 +104,7 @@ impl StoreSnapshot {
         key: &LogicalKey,
         at: Timestamp,
     ) -> Result<Option<(Timestamp, Stored)>, StoreError> {
-        self.view(|view| self.view.borrow_owner().rows.version((view, view.sequence()), &key_prefix(shard, key), at))
+        self.view(|view| self.view.borrow_owner().rows.version(view, view.sequence(), &key_prefix(shard, key), at))
     }
 
     /// Visits the newest version at or below `at` of each plain key in `interval`, in ascending order (descending with
@@ -144,20 +165,18 @@ impl StoreSnapshot {
         self.view(|view| HeadScan { store, view, shard, at, reverse }.run(range, visit))
     }
 
-    /// Like [`StoreSnapshot::scan_keys`], but may skip any key that is deleted or expired at `dead_by`, and has no later
-    /// version. The store remembers where such keys lie, so a repeated scan costs only as much as the others.
-    ///
-    /// `dead_by` is at most `at`. If a version at or below it is written after the snapshot, its key may be skipped too.
+    /// Like [`StoreSnapshot::scan_keys`], but may skip any key that is deleted or expired at `read.dead_by`, and has no
+    /// later version. The store remembers where such keys lie, so a repeated scan costs only as much as the others.
     pub fn scan_live(
         &self,
         shard: ShardId,
         interval: &Interval,
-        (dead_by, at): (Timestamp, Timestamp),
-        reverse: bool,
+        read: LiveRead,
         visit: &mut VisitKey<'_>,
     ) -> Result<(), StoreError> {
         let store = self.view.borrow_owner();
         let range = PhysicalRange::new(shard, interval);
+        let LiveRead { at, dead_by, reverse } = read;
         self.view(|view| LiveScan { store, view, shard, at, dead_by, reverse }.values(range, visit))
     }
 
@@ -203,60 +222,62 @@ impl StoreSnapshot {
     }
 
     /// Like [`StoreSnapshot::scan_versions`], but skips the ranges in which an earlier, successful
-    /// [`StoreSnapshot::list_recent`] has found all versions of its snapshot above `after`.
+    /// [`StoreSnapshot::list_recent`] has found all versions of its snapshot above `commits.after`.
     pub fn scan_unlisted(
         &self,
         shard: ShardId,
         interval: &Interval,
-        (after, through): (Timestamp, Timestamp),
+        commits: CommitRange,
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        let parts = self.view.borrow_owner().derived().recent.unlisted(PhysicalRange::new(shard, interval), after);
+        let parts =
+            self.view.borrow_owner().derived().recent.unlisted(PhysicalRange::new(shard, interval), commits.after);
         for part in parts {
-            if self.versions(shard, part, (after, through), resume, false, visit)?.is_break() {
+            if self.versions(shard, part, commits, resume, false, visit)?.is_break() {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Visits the versions in `(after, through]` of the plain keys in `interval`, in key order and newest first, until
+    /// Visits the versions in `commits` of the plain keys in `interval`, in key order and newest first, until
     /// `visit` breaks. Starts after the key and timestamp in `resume`. Also visits up to two other rows per key, with
-    /// `None`, so that `visit` can limit the work. Skips the spans that have no version above `after`.
+    /// `None`, so that `visit` can limit the work. Skips the spans that have no version above `commits.after`.
     pub fn scan_versions(
         &self,
         shard: ShardId,
         interval: &Interval,
-        (after, through): (Timestamp, Timestamp),
+        commits: CommitRange,
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, false, visit).map(drop)
+        self.versions(shard, PhysicalRange::new(shard, interval), commits, resume, false, visit).map(drop)
     }
 
-    /// Like [`StoreSnapshot::scan_versions`], but also passes each key's newest version at or below `after`. `resume`
-    /// must not be that version, or an older one would take its place.
+    /// Like [`StoreSnapshot::scan_versions`], but also passes each key's newest version at or below `commits.after`.
+    /// `resume` must not be that version, or an older one would take its place.
     pub fn scan_history(
         &self,
         shard: ShardId,
         interval: &Interval,
-        (after, through): (Timestamp, Timestamp),
+        commits: CommitRange,
         resume: Option<(&Bytes, Timestamp)>,
         visit: &mut VisitRow<'_>,
     ) -> Result<(), StoreError> {
-        self.versions(shard, PhysicalRange::new(shard, interval), (after, through), resume, true, visit).map(drop)
+        self.versions(shard, PhysicalRange::new(shard, interval), commits, resume, true, visit).map(drop)
     }
 
     fn versions(
         &self,
         shard: ShardId,
         range: PhysicalRange,
-        (after, through): (Timestamp, Timestamp),
+        commits: CommitRange,
         resume: Option<(&Bytes, Timestamp)>,
         with_base: bool,
         visit: &mut VisitRow<'_>,
     ) -> Result<ControlFlow<()>, StoreError> {
+        let CommitRange { after, through } = commits;
         let start = resume.map_or_else(Vec::new, |(key, commit_ts)| {
             scan::after_version(&key_prefix(shard, &LogicalKey::plain(key.clone())), commit_ts)
         });
@@ -339,7 +360,8 @@ impl StoreSnapshot {
         after: &[u8],
         budget: ExportBudget,
     ) -> Result<ExportChunk, StoreError> {
-        self.view(|view| export::chunk(view, kind, shard, interval, (safe_point, &self.kept), after, budget))
+        let selector = VersionSelector::new(shard, safe_point, &self.kept);
+        self.view(|view| export::chunk(view, kind, shard, interval, selector, after, budget))
     }
 
     /// Exports the current values of the rows written since a job's tracker was armed, starting at tracker entry
@@ -406,10 +428,10 @@ impl StoreSnapshot {
     /// # Panics
     /// If intervals of `scopes` overlap.
     pub fn digest(&self, scopes: &[DigestScope], meta: &[MetaKey]) -> Result<Digest, StoreError> {
-        Ok(self.digest_span(scopes, meta, (&[], usize::MAX), &mut || ())?.0)
+        Ok(self.digest_span(scopes, meta, &[], usize::MAX, &mut || ())?.0)
     }
 
-    /// Like [`StoreSnapshot::digest`], for a `span`: a cursor, and the approximate bytes to hash after it. Also returns
+    /// Like [`StoreSnapshot::digest`], for the span of about `budget_bytes` that follows `cursor`. Also returns
     /// the next cursor. The first and the last cursor are empty.
     ///
     /// If the span has versions, calls `on_pinned` once no later compaction can affect them.
@@ -417,9 +439,12 @@ impl StoreSnapshot {
         &self,
         scopes: &[DigestScope],
         meta: &[MetaKey],
-        span: (&[u8], usize),
+        cursor: &[u8],
+        budget_bytes: usize,
         on_pinned: &mut dyn FnMut(),
     ) -> Result<(Digest, Vec<u8>), StoreError> {
-        blocking::anywhere(|| self.view(|view| digest::compute(view, scopes, &self.kept, meta, span, on_pinned)))
+        blocking::anywhere(|| {
+            self.view(|view| digest::compute(view, scopes, &self.kept, meta, cursor, budget_bytes, on_pinned))
+        })
     }
 }

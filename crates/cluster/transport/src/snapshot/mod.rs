@@ -22,7 +22,7 @@ use drover_wire::proto::{storage, v1};
 pub(crate) use listing::Listing;
 pub(crate) use progress::Outgoing;
 pub(crate) use receive::Receiver;
-pub(crate) use send::{TransferLocks, send};
+pub(crate) use send::{Recipient, TransferLocks, send};
 
 /// For fuzzing: whether an offer's file list decodes.
 ///

@@ -57,6 +57,13 @@ impl TransferLocks {
     }
 }
 
+/// The replica that a snapshot is for.
+pub(crate) struct Recipient {
+    pub node: NodeId,
+    pub group: GroupId,
+    pub replica: ReplicaId,
+}
+
 /// The state of one outgoing snapshot transfer.
 struct Transfer<'a> {
     pool: &'a PeerPool,
@@ -74,13 +81,13 @@ struct Transfer<'a> {
 /// If the peer is unreachable or refuses the snapshot, or the transfer stalls.
 pub(crate) async fn send(
     pool: &PeerPool,
-    node: NodeId,
-    (group, replica): (GroupId, ReplicaId),
+    to: Recipient,
     floor: &crate::version::VersionFloor,
     listing: &mut Listing,
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
+    let Recipient { node, group, replica } = to;
     let peer = &*pool.peer(node)?;
     let _only_one = pool.transfers.acquire(node, group).await;
     let connect = Duration::from_millis(pool.options().tuning.connect_timeout_ms);

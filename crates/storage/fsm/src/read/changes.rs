@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::Stored;
+use drover_mvcc::{CommitRange, Stored};
 use drover_types::{CatalogVersion, Change, ChangesCursor, ChangesPage, ChangesQuery, ScanLimits, Timestamp};
 
 use super::{Admitted, PAGE_BYTES, SCAN_BUDGET_BYTES, SCAN_BUDGET_ROWS};
@@ -34,10 +34,11 @@ impl FsmHandle {
         let admitted = Admitted::check(view, &query.interval, observed, Some(oldest))?;
         admitted.interval_unlocked(query.through)?;
         let resume = query.cursor.as_ref().map(|cursor| (&cursor.key, cursor.commit_ts));
+        let commits = CommitRange { after: query.after, through: query.through };
         let mut builder = Builder { limits: query.limits, ..Builder::default() };
         for (owned, part) in admitted.parts() {
             let mut visit = |key, commit_ts, bytes, version| builder.visit(key, commit_ts, bytes, version);
-            view.snapshot.scan_versions(owned.shard, &part, (query.after, query.through), resume, &mut visit)?;
+            view.snapshot.scan_versions(owned.shard, &part, commits, resume, &mut visit)?;
             if builder.page.cursor.is_some() {
                 break;
             }
@@ -55,13 +56,14 @@ impl FsmHandle {
         let view = self.view();
         let admitted = Admitted::check(&view, &query.interval, observed, Some(query.after))?;
         let resume = query.cursor.as_ref().map(|cursor| (&cursor.key, cursor.commit_ts));
+        let commits = CommitRange { after: query.after, through: query.through };
         let mut builder = Builder { limits: query.limits, ..Builder::default() };
         for (owned, part) in admitted.parts() {
             let mut visit = |key, commit_ts, bytes, version: Option<Stored>| {
                 let version = version.filter(|version| commit_ts > query.after || !version.is_absent_at(query.after));
                 builder.visit(key, commit_ts, bytes, version)
             };
-            view.snapshot.scan_history(owned.shard, &part, (query.after, query.through), resume, &mut visit)?;
+            view.snapshot.scan_history(owned.shard, &part, commits, resume, &mut visit)?;
             if builder.page.cursor.is_some() {
                 break;
             }

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_mvcc::{RecordKind, RecordPosition, RecordRow};
+use drover_mvcc::{LiveRead, RecordKind, RecordPosition, RecordRow};
 use drover_types::{CatalogVersion, End, Interval, LogicalKey, Mutation, Timestamp, TxnCommit, TxnRef, WriteKind};
 
 use super::page::value_bytes;
@@ -71,7 +71,8 @@ impl FsmHandle {
         let mut bytes = 0;
         let mut resume = None;
         for (owned, part) in admitted.parts() {
-            view.snapshot.scan_live(owned.shard, &part, (at, Timestamp::MAX), false, &mut |key, version| {
+            let read = LiveRead { at: Timestamp::MAX, dead_by: at, reverse: false };
+            view.snapshot.scan_live(owned.shard, &part, read, &mut |key, version| {
                 let Some((commit_ts, version)) = version else { return ControlFlow::Continue(()) };
                 let size = key.len() as u64 + value_bytes(&version);
                 let is_live = live(Some((commit_ts, version)), at).is_some();

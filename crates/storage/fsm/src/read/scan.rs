@@ -1,7 +1,7 @@
 //! Range scans.
 
 use drover_guards::Place;
-use drover_mvcc::{HeadKey, StoreSnapshot};
+use drover_mvcc::{HeadKey, LiveRead, StoreSnapshot};
 use drover_types::{CatalogVersion, ScanPage, ScanRequest};
 
 use super::page::PageBuilder;
@@ -51,7 +51,9 @@ impl FsmHandle {
                 let mut visit = |key, version| page.visit(key, version);
                 match visibility {
                     Some(_) => snapshot.scan_keys(owned.shard, &part, at, reverse, &mut visit)?,
-                    None => snapshot.scan_live(owned.shard, &part, (at, at), reverse, &mut visit)?,
+                    None => {
+                        snapshot.scan_live(owned.shard, &part, LiveRead { at, dead_by: at, reverse }, &mut visit)?
+                    }
                 }
             }
             if page.is_stopped() {

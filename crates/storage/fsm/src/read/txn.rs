@@ -15,7 +15,7 @@ use crate::error::ReadError;
 use crate::gate::primary::TxnRows;
 use crate::gate::{conditions, txn as gate};
 use crate::handle::FsmHandle;
-use crate::read::validation::{ValidationBudget, ValidationLimits, first_change};
+use crate::read::validation::{ConflictWindow, ValidationBudget, ValidationLimits, first_change};
 
 impl FsmHandle {
     /// Checks that a transaction's reads at `start_ts` are still valid at `commit_ts`: no version, expiry or other
@@ -136,7 +136,8 @@ impl FsmHandle {
         let admitted = Admitted::check(view, interval, observed, None)?;
         gate::check_snapshot_age(admitted.owned, *start_ts)?;
         admitted.each_lock(&mut |key, lock| check_lock(request, primary, key, &lock))?;
-        if let Some((key, changed_at)) = first_change(&admitted, *start_ts, (*commit_ts, *commit_ts), budget)? {
+        let window = ConflictWindow { start_ts: *start_ts, written_by: *commit_ts, expired_by: *commit_ts };
+        if let Some((key, changed_at)) = first_change(&admitted, window, budget)? {
             return Err(Refusal::Conflict { key, changed_at }.into());
         }
         // If the safe point passed `start_ts` during the scan, garbage collection may have hidden a change.

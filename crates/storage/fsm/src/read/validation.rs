@@ -8,7 +8,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_mvcc::{RecordKind, Stored};
+use drover_mvcc::{LiveRead, RecordKind, Stored};
 use drover_types::{CatalogVersion, Error, Interval, Reason, Timestamp, TxnCommit};
 
 use super::Admitted;
@@ -79,17 +79,28 @@ impl ValidationBudget {
     }
 }
 
-/// Returns the first key in the interval that has changed since `start_ts`, and the time of the change. Considers
-/// versions up to `written_by` and expiries up to `expired_by`.
+/// The changes that conflict with a transaction's reads.
+#[derive(Clone, Copy)]
+pub(super) struct ConflictWindow {
+    /// The transaction's snapshot. Only later changes conflict.
+    pub start_ts: Timestamp,
+    /// Versions count up to this timestamp.
+    pub written_by: Timestamp,
+    /// Expiries count up to this timestamp.
+    pub expired_by: Timestamp,
+}
+
+/// Returns the first key in the interval that has changed within `window`, and the time of the change.
 ///
 /// # Errors
 /// If the store fails, or with [`Reason::BatchTooLarge`] if the scan exceeds the budget.
 pub(super) fn first_change(
     admitted: &Admitted<'_>,
-    start_ts: Timestamp,
-    (written_by, expired_by): (Timestamp, Timestamp),
+    window: ConflictWindow,
     budget: &mut ValidationBudget,
 ) -> Result<Option<(Bytes, Timestamp)>, ReadError> {
+    let ConflictWindow { start_ts, written_by, expired_by } = window;
+    let read = LiveRead { at: written_by, dead_by: start_ts, reverse: false };
     let mut conflict = None;
     let mut counted = Ok(());
     budget.ranges += 1;
@@ -102,7 +113,7 @@ pub(super) fn first_change(
             }
             if conflict.is_none() && counted.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        admitted.view.snapshot.scan_live(owned.shard, &part, (start_ts, written_by), false, &mut visit)?;
+        admitted.view.snapshot.scan_live(owned.shard, &part, read, &mut visit)?;
         std::mem::replace(&mut counted, Ok(())).map_err(ReadError::Failed)?;
         if conflict.is_some() {
             break;
@@ -143,8 +154,9 @@ impl FsmHandle {
                 let admitted = Admitted::check(&view, interval, observed, None)?;
                 // New versions only add changes, so apply stops at the same key or an earlier one. The commit timestamp is
                 // not known yet, so assume that nothing has expired.
-                let until = (Timestamp::MAX, commit.start_ts);
-                if first_change(&admitted, commit.start_ts, until, budget)?.is_some() {
+                let start_ts = commit.start_ts;
+                let window = ConflictWindow { start_ts, written_by: Timestamp::MAX, expired_by: start_ts };
+                if first_change(&admitted, window, budget)?.is_some() {
                     break;
                 }
             }

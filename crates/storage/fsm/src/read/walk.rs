@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::StoreSnapshot;
+use drover_mvcc::{CommitRange, StoreSnapshot};
 use drover_types::watch::{Position, SpanRead};
 use drover_types::{CatalogVersion, Interval, Timestamp};
 
@@ -94,7 +94,7 @@ impl Walk {
         let oldest = if guards::on(Guard::ChangesKeptFromStart) { after } else { self.end.ts };
         let scan = if self.is_listed { StoreSnapshot::scan_unlisted } else { StoreSnapshot::scan_versions };
         for (owned, part) in Admitted::check(view, &interval, Some(self.observed), Some(oldest))?.parts() {
-            let between = (after, self.end.ts);
+            let between = CommitRange { after, through: self.end.ts };
             let resume = resume.as_ref().map(|(key, ts)| (key, *ts));
             scan(&view.snapshot, owned.shard, &part, between, resume, &mut |key, ts, size, _| {
                 if rows == 0 || bytes == 0 {

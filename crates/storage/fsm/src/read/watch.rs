@@ -63,13 +63,18 @@ impl WatchRead<'_> {
     /// Reads each span. A walk that it returns keeps up to `walk_bytes`.
     pub fn run(mut self, walk_bytes: usize) -> Vec<Result<SpanOutcome, ReadError>> {
         let listings = std::mem::take(&mut self.listings);
-        self.spans.iter().zip(listings).map(|(span, listing)| self.span(span, listing?, walk_bytes)).collect()
+        let outcomes = self.spans.iter().zip(listings).map(|(span, subscribed)| {
+            let (listing, newest) = subscribed?;
+            self.span(span, listing, newest, walk_bytes)
+        });
+        outcomes.collect()
     }
 
     fn span(
         &self,
         read: &SpanRead,
-        (listing, newest): (Listing, Timestamp),
+        listing: Listing,
+        newest: Timestamp,
         walk_bytes: usize,
     ) -> Result<SpanOutcome, ReadError> {
         let admitted = Admitted::check(&self.view, &read.interval, Some(read.observed), None)?;

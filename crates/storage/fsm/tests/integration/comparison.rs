@@ -57,7 +57,7 @@ async fn the_spans_of_a_pass_cover_each_row_once() {
     let mut sum = 0u128;
     for _ in 0..=whole.rows {
         let meta = [drover_mvcc::MetaKey::GroupState];
-        let (row, next) = snapshot.digest_span(&[], &meta, (&cursor, 1), &mut || ()).unwrap();
+        let (row, next) = snapshot.digest_span(&[], &meta, &cursor, 1, &mut || ()).unwrap();
         sum = sum.wrapping_add(row.hash);
         cursor = next;
     }

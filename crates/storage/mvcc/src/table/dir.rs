@@ -189,7 +189,8 @@ impl TableDir {
         store: &GroupStore,
         rows: &TableSummary,
         interval: &Interval,
-        (from, to): (&[u8], Option<&[u8]>),
+        from: &[u8],
+        to: Option<&[u8]>,
     ) -> Result<(), StoreError> {
         let whole = PhysicalRange::new(rows.shard, interval);
         let upper = to.map(|to| with_shard(rows.shard, &[to, &[0]].concat()));

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_mvcc::{
-    ExportBudget, GroupStore, HeadKey, RowKind, StoreSnapshot, Stored, TableBuilder, TableDir, VersionHead,
+    CommitRange, ExportBudget, GroupStore, HeadKey, RowKind, StoreSnapshot, Stored, TableBuilder, TableDir, VersionHead,
 };
 use drover_types::{End, Interval, KeyFamily, LogicalKey};
 
@@ -80,8 +80,8 @@ pub fn ingest(target: &Fixture, keys: std::ops::Range<u64>, at: u64) {
     let (id, summary, content) = builder.finish().unwrap().unwrap();
     let tables = TableDir::open(target.path("tables")).unwrap();
     tables.append(id, 0, &content).unwrap();
-    let cursors = (&rows[0].key[..], rows.last().map(|row| &row.key[..]));
-    tables.ingest_between(id, &target.store, &summary, &all, cursors).unwrap();
+    let to = rows.last().map(|row| &row.key[..]);
+    tables.ingest_between(id, &target.store, &summary, &all, &rows[0].key, to).unwrap();
 }
 
 #[test]
@@ -174,7 +174,8 @@ fn scanned_for_changes(fixture: &Fixture, range: &Interval, after: u64) -> usize
             rows.push(version.map(|_| (key, at)));
             ControlFlow::Continue(())
         };
-        scan(&snapshot, SHARD, range, (ts(after), ts(u64::MAX)), None, &mut visit).unwrap();
+        let commits = CommitRange { after: ts(after), through: ts(u64::MAX) };
+        scan(&snapshot, SHARD, range, commits, None, &mut visit).unwrap();
         rows
     });
     found.extend(unlisted.iter().flatten().cloned());

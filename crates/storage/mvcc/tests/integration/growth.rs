@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_mvcc::{
-    ChecksumScan, DigestScope, ExportBudget, GcRules, GroupStore, RowKind, Stored, TableBuilder, TableDir,
+    ChecksumScan, CommitRange, DigestScope, ExportBudget, GcRules, GroupStore, LiveRead, RowKind, Stored, TableBuilder,
+    TableDir,
 };
 use drover_types::{End, Interval, Timestamp};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
@@ -76,7 +77,8 @@ fn back_up(store: &Arc<GroupStore>) {
             next = (rows > 2_000).then_some(key);
             if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
-        store.snapshot().scan_live(SHARD, &rest, (ts(1), ts(1)), false, &mut visit).unwrap();
+        let read = LiveRead { at: ts(1), dead_by: ts(1), reverse: false };
+        store.snapshot().scan_live(SHARD, &rest, read, &mut visit).unwrap();
     }
 }
 
@@ -98,7 +100,7 @@ fn copy(source: &Arc<GroupStore>, target: &Fixture) {
         }
         let Some((id, summary, content)) = builder.finish().unwrap() else { break };
         tables.append(id, 0, &content).unwrap();
-        tables.ingest_between(id, &target.store, &summary, &all, (&from, (!done).then_some(&cursor[..]))).unwrap();
+        tables.ingest_between(id, &target.store, &summary, &all, &from, (!done).then_some(&cursor[..])).unwrap();
         tables.take_unplaced();
         assert!(tables.remove_one(1).unwrap());
     }
@@ -158,7 +160,8 @@ fn changes(store: &Arc<GroupStore>, after: u64) -> (Vec<Bytes>, usize) {
         rows += 1;
         ControlFlow::Continue(())
     };
-    store.snapshot().scan_versions(SHARD, &Interval::all(), (ts(after), Timestamp::MAX), None, &mut visit).unwrap();
+    let commits = CommitRange { after: ts(after), through: Timestamp::MAX };
+    store.snapshot().scan_versions(SHARD, &Interval::all(), commits, None, &mut visit).unwrap();
     (keys, rows)
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drover_mvcc::{HeadKey, StoreSnapshot, Stored, VersionHead};
+use drover_mvcc::{HeadKey, LiveRead, StoreSnapshot, Stored, VersionHead};
 use drover_types::{Interval, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -45,7 +45,7 @@ fn scan(snapshot: &StoreSnapshot, kind: Kind, range: &Interval, at: u64, reverse
     let mut visit = |key, version| keep(&mut rows, key, version, at, limit);
     match kind {
         Kind::Plain => snapshot.scan_keys(SHARD, range, ts(at), reverse, &mut visit),
-        Kind::Values => snapshot.scan_live(SHARD, range, (ts(at), ts(at)), reverse, &mut visit),
+        Kind::Values => snapshot.scan_live(SHARD, range, LiveRead { at: ts(at), dead_by: ts(at), reverse }, &mut visit),
         Kind::Heads => {
             let mut visit = |key: HeadKey<'_>, version: Option<(_, VersionHead)>, _| {
                 visit(key.into(), version.map(|(at, head)| (at, head.with_value(Bytes::new()))))

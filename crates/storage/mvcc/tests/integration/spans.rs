@@ -3,7 +3,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use drover_mvcc::{DigestScope, GcRules, GroupStore, StoreSnapshot, Stored};
+use drover_mvcc::{CommitRange, DigestScope, GcRules, GroupStore, StoreSnapshot, Stored};
 use drover_types::{DataKey, Interval, Timestamp};
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
@@ -29,7 +29,8 @@ fn changes(snapshot: &StoreSnapshot, range: &Interval, after: u64) -> Vec<(Bytes
             if found.len() < page_end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         let resume = last.as_ref().map(|(key, at)| (key, *at));
-        snapshot.scan_versions(SHARD, range, (ts(after), Timestamp::MAX), resume, &mut visit).unwrap();
+        let commits = CommitRange { after: ts(after), through: Timestamp::MAX };
+        snapshot.scan_versions(SHARD, range, commits, resume, &mut visit).unwrap();
         if found.len() < page_end {
             return found;
         }
@@ -43,7 +44,8 @@ fn walked(snapshot: &StoreSnapshot, range: &Interval, after: u64) -> Vec<(Bytes,
         found.extend((at > ts(after)).then_some((key, at)));
         ControlFlow::Continue(())
     };
-    snapshot.scan_history(SHARD, range, (ts(after), Timestamp::MAX), None, &mut visit).unwrap();
+    let commits = CommitRange { after: ts(after), through: Timestamp::MAX };
+    snapshot.scan_history(SHARD, range, commits, None, &mut visit).unwrap();
     found
 }
 
