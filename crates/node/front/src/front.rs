@@ -69,6 +69,15 @@ struct PeerDisks {
     is_any_full: bool,
 }
 
+/// One run of a request.
+pub(crate) struct Execution {
+    pub request: Request,
+    /// If the request is a commit, the latest timestamp that it may have.
+    pub commit_by: Option<Timestamp>,
+    pub disk_use: DiskUse,
+    pub deadline: Instant,
+}
+
 impl Front {
     /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
@@ -166,12 +175,11 @@ impl Front {
     pub(crate) async fn attempt(
         &self,
         sender: Sender,
-        (request, commit_by): (Request, Option<Timestamp>),
-        disk_use: DiskUse,
-        deadline: Instant,
+        execution: Execution,
         hold: Hold<'_>,
         charges: impl Send + 'static,
     ) -> Result<Answer, Error> {
+        let Execution { request, commit_by, disk_use, deadline } = execution;
         let permit = self.admit(disk_use)?;
         if !is_commit(&request) {
             return self.parts.coordinator.execute(sender, request, None, deadline, hold).await;

@@ -1,3 +1,4 @@
+use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime};
 
 use drover_client::{
@@ -81,17 +82,17 @@ impl FenceWindows {
         Self { times: Vec::new(), is_fenced: false, fences: 0, last_poll: began }
     }
 
-    /// Records a poll's request and response times, and the phase and fence count that it returned.
-    fn observe(&mut self, (sent, received): (Instant, Instant), phase: JobPhase, fences: u32) {
+    /// Records the time from a poll's request to its response, and the phase and fence count that it returned.
+    fn observe(&mut self, poll: Range<Instant>, phase: JobPhase, fences: u32) {
         match self.times.last_mut() {
             // The range was fenced at the previous poll, so extend that window, even if this is a new fence.
-            Some(last) if self.is_fenced => last.1 = received,
-            _ if fences > self.fences => self.times.push((self.last_poll, received)),
+            Some(last) if self.is_fenced => last.1 = poll.end,
+            _ if fences > self.fences => self.times.push((self.last_poll, poll.end)),
             _ => {}
         }
         self.is_fenced = is_fenced(phase);
         self.fences = fences;
-        self.last_poll = sent;
+        self.last_poll = poll.start;
     }
 }
 
@@ -147,7 +148,7 @@ pub async fn move_range(
         let eta = status.progress.as_ref().and_then(|progress| progress.eta_ms).map(Duration::from_millis);
         let record = status.job.unwrap_or_default();
         let phase = record.phase();
-        closed.observe((sent, start + now), phase, record.fences);
+        closed.observe(sent..start + now, phase, record.fences);
         if has_left_backfill(phase) {
             backfill.get_or_insert(now);
         }
@@ -253,7 +254,7 @@ mod tests {
             let mut closed = FenceWindows::new(began);
             for (n, (phase, fences)) in polls.iter().enumerate() {
                 let sent = 10 * (n as u64 + 1);
-                closed.observe((at(sent), at(sent + 2)), *phase, *fences);
+                closed.observe(at(sent)..at(sent + 2), *phase, *fences);
             }
             assert_eq!(
                 closed.times,

@@ -84,7 +84,8 @@ pub(super) fn entry(
     memory: &Memory,
     meter: &Meter,
     notes: &Notes,
-    (database, name): (u8, Option<String>),
+    database: u8,
+    client_name: Option<String>,
     result: RequestResult,
     commands: u64,
 ) -> SlowCommand {
@@ -100,7 +101,7 @@ pub(super) fn entry(
     let mut phases: Vec<_> = phases.filter(|phase| phase.duration_us > 0).collect();
     phases.sort_by_key(|phase| Reverse(phase.duration_us));
     let address = memory.client().and_then(|client| *client.address.get()?);
-    let name = name.map(|name| label(name.as_bytes()));
+    let name = client_name.map(|name| label(name.as_bytes()));
     SlowCommand {
         at_unix_ms: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
         protocol: meter.series.protocol.into(),

@@ -164,7 +164,9 @@ impl<'a> Command<'a> {
         let is_slow = activity.slow.threshold().is_some_and(|threshold| latency >= threshold);
         self.notes.user.as_ref().map_or(&client.anonymous, |user| &user.account).add(counts, latency, is_slow);
         if is_slow {
-            let entry = super::slow::entry(self.memory, meter, &self.notes, origin(), worst, counts.iter().sum());
+            let (database, client_name) = origin();
+            let commands = counts.iter().sum();
+            let entry = super::slow::entry(self.memory, meter, &self.notes, database, client_name, worst, commands);
             activity.slow.push(entry);
         }
     }

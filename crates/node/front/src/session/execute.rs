@@ -12,6 +12,7 @@ use super::senders::{FOUND, Question};
 use crate::auth::{Footprint, Owner};
 use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, Keys, describe};
+use crate::front::Execution;
 use crate::memory::ITEM_BYTES;
 use crate::trace::{self, Phase};
 use crate::{Answer, Received, Request};
@@ -139,8 +140,8 @@ impl Session {
             (Err(error), _) => Err(error),
             (Ok((disk, _received)), Some(signature)) => self.run_reserved(request, disk, deadline, signature).await,
             (Ok((disk, received)), None) => {
-                let request = (request, commit_by);
-                let answer = front.attempt(self.sender(), request, disk, deadline, &|_| Ok(()), received).await;
+                let execution = Execution { request, commit_by, disk_use: disk, deadline };
+                let answer = front.attempt(self.sender(), execution, &|_| Ok(()), received).await;
                 answer.map(|answer| Reply { answer, charge: None })
             }
         };
@@ -168,7 +169,8 @@ impl Session {
         loop {
             reservation.ready(deadline).await?;
             let hold = |bytes| if bytes > SMALL_BYTES { reservation.hold(RESPONSE_BYTES + bytes) } else { Ok(()) };
-            let answer = self.front()?.attempt(self.sender(), (request.clone(), None), disk, deadline, &hold, ()).await;
+            let execution = Execution { request: request.clone(), commit_by: None, disk_use: disk, deadline };
+            let answer = self.front()?.attempt(self.sender(), execution, &hold, ()).await;
             let answer = match answer {
                 Err(_) if reservation.must_repeat() => continue,
                 result => result?,

@@ -10,6 +10,7 @@ use drover_wire::ReadOptions;
 
 use super::Session;
 use crate::describe::Keys;
+use crate::front::Execution;
 use crate::{Answer, Request};
 
 /// The largest value with which a native lock is renewed in spite of a quota.
@@ -40,8 +41,9 @@ impl Session {
         (key, value): (Bytes, Bytes),
         deadline: Instant,
     ) -> Result<bool, Error> {
-        let get = (Request::Get { key, options: ReadOptions::default() }.in_keyspace(keyspace), None);
-        let answer = self.front()?.attempt(self.sender(), get, DiskUse::Negligible, deadline, &|_| Ok(()), ()).await?;
+        let request = Request::Get { key, options: ReadOptions::default() }.in_keyspace(keyspace);
+        let get = Execution { request, commit_by: None, disk_use: DiskUse::Negligible, deadline };
+        let answer = self.front()?.attempt(self.sender(), get, &|_| Ok(()), ()).await?;
         // Without a key the comparison fails, which tells the holder that it has lost the lock.
         let Answer::Get { version: Some(current), .. } = answer else { return Ok(true) };
         Ok(bytes_without_token(&value) <= bytes_without_token(&current.value))

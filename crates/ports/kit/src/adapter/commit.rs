@@ -13,31 +13,37 @@ use crate::adapter::{Result, Store};
 
 const SETTLE_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Commits the mutations. A definite error means that the transaction will never commit. A read-only transaction sends
+/// The request for a transaction's only attempt to commit.
+pub(crate) fn request(id: TxnId, start_ts: Timestamp, mutations: Vec<Mutation>, reads: ReadSet) -> CommitRequest {
+    CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None }
+}
+
+/// Commits the request. A definite error means that the transaction will never commit. A read-only transaction sends
 /// nothing, because it is serialized at its snapshot.
 pub(crate) async fn commit(
     store: &Store,
-    (session, large): (&Session, Option<&Large>),
-    id: TxnId,
-    start_ts: Timestamp,
+    session: &Session,
+    large: Option<&Large>,
+    request: CommitRequest,
     not_after: Option<Timestamp>,
-    (mutations, reads): (Vec<Mutation>, ReadSet),
 ) -> Result<()> {
-    let Some(primary) = mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
+    let Some(primary) = request.mutations.first().map(|first| first.key.clone()) else { return Ok(()) };
+    let CommitRequest { id, start_ts, .. } = request;
     let not_after = not_after.filter(|_| guards::on(Guard::LeaseBoundsCommit));
-    let request = CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None };
     let result = match large {
         Some(large) => Box::pin(large.commit(request, not_after)).await.map(drop),
         None => Box::pin(session.commit(store.attachment().id(), request, not_after, None)).await.map(drop),
     };
-    outcome(store, session, (id, start_ts, primary), result).await
+    outcome(store, session, id, start_ts, primary, result).await
 }
 
 /// Settles a commit whose `result` is unknown. `store` has its primary.
 pub(crate) async fn outcome(
     store: &Store,
     session: &Session,
-    (id, start_ts, primary): (TxnId, Timestamp, Bytes),
+    id: TxnId,
+    start_ts: Timestamp,
+    primary: Bytes,
     result: Result<()>,
 ) -> Result<()> {
     match result {

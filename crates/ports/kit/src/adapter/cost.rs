@@ -20,7 +20,8 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    pub fn add_job(&mut self, index: usize, (run, reads): (Duration, Duration)) {
+    pub fn add_job(&mut self, index: usize, time: RunTime) {
+        let RunTime { run, reads } = time;
         self.run += run;
         self.reads += reads;
         self.longest = self.longest.max((run + reads, index));
@@ -35,6 +36,12 @@ impl Cost {
     }
 }
 
+/// How long one run of a job computed, and how long it read.
+pub(crate) struct RunTime {
+    pub run: Duration,
+    pub reads: Duration,
+}
+
 /// Times one run of one job.
 pub(crate) struct Stopwatch {
     started: Instant,
@@ -47,11 +54,10 @@ impl Stopwatch {
         Self { started: Instant::now(), earlier_reads: txn.read_time() }
     }
 
-    /// How long the job computed, and how long it read.
     #[inline(never)]
-    pub fn stop(self, txn: &Txn) -> (Duration, Duration) {
+    pub fn stop(self, txn: &Txn) -> RunTime {
         let took = self.started.elapsed();
         let reads = txn.read_time().saturating_sub(self.earlier_reads).min(took);
-        (took - reads, reads)
+        RunTime { run: took - reads, reads }
     }
 }

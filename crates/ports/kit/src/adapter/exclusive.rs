@@ -13,7 +13,6 @@ use drover_coordinator::auxiliary_id;
 use drover_front::{Large, Session, pause};
 use drover_txn::{TransactionOptions, is_conflict};
 use drover_types::{Interval, Reservation, TxnId};
-use drover_wire::CommitRequest;
 use futures::future::{BoxFuture, join_all};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -171,21 +170,18 @@ impl Exclusive {
         let mut requests = Vec::new();
         for (store, txn) in self.stores.iter().zip(parts) {
             let (mutations, reads) = txn.take_changes()?;
-            let start_ts = txn.now();
-            requests.push((
-                store,
-                CommitRequest { id, number: 1, start_ts, mutations, reads, feed_acks: Vec::new(), timeout_ms: None },
-            ));
+            requests.push((store, commit::request(id, txn.now(), mutations, reads)));
         }
         // A transaction that writes nothing is serialized at its snapshot.
         let Some(writer) = requests.iter().position(|(_, part)| !part.mutations.is_empty()) else {
             return large.check_missing(&self.missing).await;
         };
         let (store, first) = requests.remove(writer);
-        let identity = (id, first.start_ts, first.mutations[0].key.clone());
+        let start_ts = first.start_ts;
+        let primary = first.mutations[0].key.clone();
         let others = requests.into_iter().map(|(store, part)| (store.attachment(), part)).collect();
         let result = large.commit_across((store.attachment(), first), others, self.missing.clone(), None).await;
-        commit::outcome(store, &store.background.finishing(), identity, result.map(drop)).await
+        commit::outcome(store, &store.background.finishing(), id, start_ts, primary, result.map(drop)).await
     }
 }
 

@@ -161,7 +161,7 @@ impl Rewriter<'_> {
         self.commits += 1;
         let id = auxiliary_id(self.holder, self.commits);
         let reads = ReadSet { keys, intervals: Vec::new() };
-        commit::commit(self.store, (&self.session, None), id, now, None, (mutations, reads)).await?;
+        commit::commit(self.store, &self.session, None, commit::request(id, now, mutations, reads), None).await?;
         Ok(done)
     }
 

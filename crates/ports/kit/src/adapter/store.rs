@@ -240,8 +240,8 @@ impl Store {
                 *self.blind_snapshot.lock().insert(fresh)
             }
         };
-        let changes = (mutations(start_ts)?, ReadSet::default());
-        commit::commit(self, (session, None), TxnId(rand::random()), start_ts, not_after, changes).await
+        let request = commit::request(TxnId(rand::random()), start_ts, mutations(start_ts)?, ReadSet::default());
+        commit::commit(self, session, None, request, not_after).await
     }
 
     /// Runs a native request in the keyspace. `session` must be bound to the attachment.

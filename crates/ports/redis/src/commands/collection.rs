@@ -58,7 +58,8 @@ pub(super) fn indexes(first: i64, last: i64, len: u64) -> Range<u64> {
 pub(super) async fn ranked(
     db: &mut Db<'_>,
     map: &Map,
-    (span, len): (&Span, u64),
+    span: &Span,
+    len: u64,
     ranks: Range<u64>,
     from: End,
 ) -> Result<Pairs> {

@@ -117,7 +117,9 @@ impl<W: Work> Forwardable for InContext<W> {
 
 /// See [`Observer::needs`](crate::tracking::Observer::needs).
 pub(super) fn is_observed(client: &Client, work: &impl Work) -> bool {
-    client.tracking.observer.as_ref().is_some_and(|observer| observer.needs(work.rows(), work.has(Flag::Script)))
+    let Some(observer) = &client.tracking.observer else { return false };
+    let (reads, writes) = work.rows();
+    observer.needs(&reads, writes, work.has(Flag::Script))
 }
 
 pub(super) fn job(client: &Client, work: impl Work, claim: Option<Arc<Claim>>) -> Job<Reply> {

@@ -62,8 +62,8 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
     let large_cpu = node.map(|node| node.config.lua.time_limit);
     let (pool, limit) = large_cpu.map_or((&pool::ORDINARY, TIME_LIMIT), |cpu| (&pool::LARGE, cpu * LARGE_TIME_FACTOR));
     let deadline = Instant::now() + limit;
-    let limit = (limit, large_cpu.is_some());
-    let worker = timeout_at(deadline, pool.acquire()).await.map_err(|_| timed_out(limit))??;
+    let is_large = large_cpu.is_some();
+    let worker = timeout_at(deadline, pool.acquire()).await.map_err(|_| timed_out(limit, is_large))??;
     // The script's thread borrows the transaction, which saves two thread switches for each command. This
     // future is only ever dropped together with its transaction, as when the runtime stops.
     let lent = Arc::new(Mutex::new(std::mem::take(db.txn)));
@@ -84,8 +84,8 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
             db.resp3 = resp3;
             commands += 1;
             let result = if now >= deadline {
-                Err(timed_out(limit))
-            } else if large_cpu.is_none() && commands > MANY_COMMANDS && now - started > LONG_RUN {
+                Err(timed_out(limit, is_large))
+            } else if !is_large && commands > MANY_COMMANDS && now - started > LONG_RUN {
                 Err(outgrown())
             } else {
                 runtime.block_on(dropped.run_until_cancelled(call(&mut db, command, read_only, &mut time)))?
@@ -98,14 +98,14 @@ async fn run(db: &mut Db<'_>, args: Args<'_>, read_only: bool) -> Result<Reply> 
             None => run(sandbox),
         };
         reply.map_err(|abort| match (abort, failure) {
-            (Abort::Time(_) | Abort::Memory, None) if large_cpu.is_none() => outgrown(),
+            (Abort::Time(_) | Abort::Memory, None) if !is_large => outgrown(),
             (abort @ Abort::Killed, _) | (abort, None) => aborted(abort),
             (_, Some(failure)) => failure.into(),
         })
     });
     // On a busy machine, a script can run out of time before its CPU limit. Unless it is waiting for a command, it then
     // needs the large transaction just the same.
-    let overdue = |_| Err(if large_cpu.is_none() && lent.try_lock().is_ok() { outgrown() } else { timed_out(limit) });
+    let overdue = |_| Err(if !is_large && lent.try_lock().is_ok() { outgrown() } else { timed_out(limit, is_large) });
     let reply = timeout_at(deadline, work).await.unwrap_or_else(overdue);
     // This waits for a command in progress. After the deadline, no other starts.
     *db.txn = std::mem::take(&mut *lent.lock().await);
@@ -187,7 +187,7 @@ fn outgrown() -> Error {
 
 /// The error for a script that exceeded its wall-clock limit. For a large script the reason is not `Timeout`, which
 /// would invite a retry.
-fn timed_out((limit, is_large): (Duration, bool)) -> Error {
+fn timed_out(limit: Duration, is_large: bool) -> Error {
     let reason = if is_large { Reason::FailedPrecondition } else { Reason::Timeout };
     let message = format!("the script did not finish in {limit:?}; nothing was changed; retry, or do less in one call");
     drover_types::Error::definite(reason, message).into()

@@ -85,7 +85,10 @@ pub(crate) async fn tracking(client: &mut Client, mut args: Args<'_>) -> Result<
     let switch = args.word();
     let mut redirect = None;
     let mut prefixes = Vec::new();
-    let [mut bcast, mut optin, mut optout, mut noloop] = [false; 4];
+    let mut bcast = false;
+    let mut optin = false;
+    let mut optout = false;
+    let mut noloop = false;
     while let Some(option) = args.word() {
         match option.as_str() {
             "redirect" if redirect.is_some() => {

@@ -51,7 +51,7 @@ struct Note {
 
 impl Observer {
     /// Whether work on these rows must run as a job on this node, where [`Observer::note`] sees it.
-    pub fn needs(&self, (reads, writes): (Vec<Bytes>, Vec<Bytes>), has_script: bool) -> bool {
+    pub fn needs(&self, reads: &[Bytes], writes: Vec<Bytes>, has_script: bool) -> bool {
         self.tracks_reads && (has_script || !reads.is_empty())
             || writes.into_iter().any(|row| self.node.tracking.table.lock().has(self.id, (self.db, row)))
     }

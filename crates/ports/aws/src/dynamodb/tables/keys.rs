@@ -67,7 +67,7 @@ fn key_names<'a>(params: Params<'a>, path: &str, max_per_part: usize) -> Result<
     }))
 }
 
-fn typed((names, hashed): (Vec<&str>, usize), types: &Types<'_>) -> Result<KeySchema> {
+fn typed(names: Vec<&str>, hashed: usize, types: &Types<'_>) -> Result<KeySchema> {
     let attribute = |&name: &&str| Some(KeyAttribute { name: name.into(), type_name: (*types.get(name)?).into() });
     let Some(mut partition) = names.iter().map(attribute).collect::<Option<Vec<_>>>() else {
         return Err(invalid(format_args!(
@@ -84,7 +84,7 @@ pub(super) fn table_key(params: Params<'_>, types: &Types<'_>) -> Result<KeySche
     if names.len() > types.len() {
         return Err(Error::validation("Invalid KeySchema: Some index key attribute have no definition"));
     }
-    typed((names, hashed), types)
+    typed(names, hashed, types)
 }
 
 /// Adds the index that `params` define, in a new section.
@@ -97,11 +97,13 @@ pub(super) fn add_index<'a>(
 ) -> Result<&'a mut Index> {
     let max_per_part = if is_global { MAX_GLOBAL_KEY_ATTRIBUTES } else { 1 };
     table.last_section += 1;
+    let name = check_name(params.required_string("IndexName")?, &format!("{path}.indexName"))?;
+    let (names, hashed) = key_names(params, &format!("{path}.keySchema"), max_per_part)?;
     let mut index = Index {
-        name: check_name(params.required_string("IndexName")?, &format!("{path}.indexName"))?.into(),
+        name: name.into(),
         section: table.last_section,
         is_global,
-        key: typed(key_names(params, &format!("{path}.keySchema"), max_per_part)?, types)?,
+        key: typed(names, hashed, types)?,
         included: included(params.required_object("Projection")?, &format!("{path}.projection"))?,
         is_backfilling: false,
         capacity: capacity(params)?,

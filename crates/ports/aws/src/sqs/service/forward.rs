@@ -10,7 +10,7 @@ use drover_types::{Error, Reason};
 use futures::future::BoxFuture;
 use prost::Message;
 
-use super::{Driver, Run};
+use super::{Driver, Invocation, Run};
 use crate::Reply;
 use crate::sqs::environment::Environment;
 use crate::sqs::operations::{self, Operation, Progress, Step};
@@ -87,8 +87,10 @@ fn open(store: &Arc<Store>, user: &Session, input: Bytes) -> Option<ForwardedCom
     let Input { operation, body, region, is_idle, is_parked } = Input::decode(input).ok()?;
     let operation = operations::find(&operation)?;
     let body = serde_json::from_slice(&body).ok()?;
-    let user = (user.clone(), user.caller().current_permissions().ok()?);
-    let driver = Driver::new(store, user, operation, body, (String::new(), region), Environment::default()).ok()?;
+    let rights = user.caller().current_permissions().ok()?;
+    let environment = Environment::default();
+    let invocation = Invocation { operation, body, endpoint: String::new(), region, environment };
+    let driver = Driver::new(store, user.clone(), rights, invocation).ok()?;
     let progress = if is_idle { Progress::Idle } else { Progress::Start };
     Some(ForwardedCommand::new(driver.actor.clone(), Forwarded(Run { driver: driver.into(), progress, is_parked })))
 }

@@ -71,6 +71,15 @@ impl Service for Sqs {
     }
 }
 
+/// The parts of a [`Request`] that do not depend on its user.
+struct Invocation {
+    operation: &'static Operation,
+    body: Map<String, Value>,
+    endpoint: String,
+    region: String,
+    environment: Environment,
+}
+
 /// Drives one request.
 struct Driver {
     store: Arc<Store>,
@@ -96,17 +105,12 @@ impl Driver {
             _ => user.caller().current_permissions()?,
         };
         let environment = Environment::new(call.echo, Arc::clone(suspended));
-        Ok(Self { stopping, ..Self::new(store, (user, rights), operation, body, (endpoint, region), environment)? })
+        let invocation = Invocation { operation, body, endpoint, region, environment };
+        Ok(Self { stopping, ..Self::new(store, user, rights, invocation)? })
     }
 
-    fn new(
-        store: &Arc<Store>,
-        (user, rights): (Session, Arc<Permissions>),
-        operation: &'static Operation,
-        body: Map<String, Value>,
-        (endpoint, region): (String, String),
-        environment: Environment,
-    ) -> Result<Self> {
+    fn new(store: &Arc<Store>, user: Session, rights: Arc<Permissions>, invocation: Invocation) -> Result<Self> {
+        let Invocation { operation, body, endpoint, region, environment } = invocation;
         let keyspace = store.attachment().id();
         let kept = Arc::clone(&rights);
         let may_write = Box::new(move |name: &Name| kept.keys.of(keyspace).write.covers(&rows::queue_range(name)));

@@ -60,7 +60,8 @@ async fn drive(store: &Arc<Store>, steps: &Semaphore, name: Name) -> Name {
             None
         });
         drop(permit);
-        let (Some(next), took) = (next, started.elapsed()) else { return name };
+        let Some(next) = next else { return name };
+        let took = started.elapsed();
         stamp = Some(next.stamp);
         // Keep to the task's rate, and also pause for about as long as the step took, to leave capacity for clients.
         sleep(Duration::from_millis(next.wait_ms).saturating_sub(took).max(took.min(MAX_REST))).await;

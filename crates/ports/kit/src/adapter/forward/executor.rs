@@ -16,7 +16,7 @@ use super::messages::{Commands, Outcome, Request, Response, Time};
 use super::reply_record::Ticket;
 use super::{ForwardedCommand, malformed};
 use crate::adapter::batch::{MAX_BYTES, MAX_RUN};
-use crate::adapter::cost::Stopwatch;
+use crate::adapter::cost::{RunTime, Stopwatch};
 use crate::adapter::{Command, Job, Result, Store, Txn};
 
 /// The limit on the outputs of one request, which are all stored in its reply record. A command whose output does not
@@ -113,7 +113,7 @@ impl Execution {
                 outcomes.resize_with(index + 1, Outcome::default);
                 let stopwatch = Stopwatch::start(txn);
                 let result = run_command(txn, forwarded, free).await;
-                let (run, reads) = stopwatch.stop(txn);
+                let RunTime { run, reads } = stopwatch.stop(txn);
                 let time = Time { index: place, run_us: run.as_micros() as u64, reads_us: reads.as_micros() as u64 };
                 outcomes[index].times.extend((run + reads >= MIN_REPORTED).then_some(time));
                 outcomes[index].found_nothing = result == Ok(None);

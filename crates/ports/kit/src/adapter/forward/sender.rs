@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Outcome, Outgoing};
 use crate::adapter::Store;
+use crate::adapter::cost::RunTime;
 use crate::adapter::job::Pipeline;
 use crate::adapter::wait::Attempts;
 
@@ -100,7 +101,7 @@ fn add_cost(Pipeline { cost, .. }: &mut Pipeline, outcome: &Outcome, mut took: D
     for time in outcome.times.iter().filter(|time| (time.index as usize) < outcome.outputs.len().max(1)) {
         let run = Duration::from_micros(time.run_us);
         let reads = Duration::from_micros(time.reads_us);
-        cost.add_job(time.index as usize, (run, reads));
+        cost.add_job(time.index as usize, RunTime { run, reads });
         took = took.saturating_sub(run + reads);
     }
     cost.forwarded += took;

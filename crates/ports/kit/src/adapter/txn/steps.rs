@@ -109,13 +109,13 @@ impl Txn {
     }
 
     pub(crate) async fn commit(&mut self) -> Result<()> {
-        let changes = self.take_changes()?;
+        let (mutations, reads) = self.take_changes()?;
+        let request = commit::request(TxnId(self.id), self.now, mutations, reads);
         let store = &self.snapshot.as_ref().expect("a batch has a snapshot").store;
         // Each job has passed its own check of the disk space. Commit with the most permissive purpose, so that none is
         // refused now.
         let session = store.background.finishing();
-        commit::commit(store, (&session, self.large.as_deref()), TxnId(self.id), self.now, self.not_after, changes)
-            .await?;
+        commit::commit(store, &session, self.large.as_deref(), request, self.not_after).await?;
         self.notify_sweeper();
         Ok(())
     }

@@ -35,7 +35,8 @@ pub(crate) async fn bitcount(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
 }
 
 pub(crate) async fn bitpos(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Reply> {
-    let (name, bit @ 0..=1) = (args.next()?, args.integer()?) else {
+    let name = args.next()?;
+    let bit @ 0..=1 = args.integer()? else {
         return Err(Error::new("The bit argument must be 1 or 0."));
     };
     let bitmap = StoredString::open(db, name).await?;

@@ -86,7 +86,7 @@ impl List {
     async fn pairs(&self, db: &mut Db<'_>, mut indexes: Range<u64>, from: End) -> Result<Pairs> {
         let count = (indexes.end - indexes.start) as usize;
         if self.has_gaps() {
-            let pairs = Box::pin(ranked(db, &self.0, (&self.span(), self.len()), indexes, from)).await?;
+            let pairs = Box::pin(ranked(db, &self.0, &self.span(), self.len(), indexes, from)).await?;
             return if pairs.len() == count { Ok(pairs) } else { Err(damaged()) };
         }
         let pairs = self.0.range(db, &self.onward(&indexes, from), from.is_back(), count).await?;

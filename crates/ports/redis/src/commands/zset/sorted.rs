@@ -81,7 +81,7 @@ impl SortedSet {
     pub async fn ranked(&self, db: &mut Db<'_>, ranks: Range<u64>, from: End) -> Result<Vec<Entry>> {
         let span = Span::prefix([BY_SCORE]);
         let ranks = from.orient(ranks, self.len());
-        ranked(db, &self.0, (&span, self.len()), ranks, from).await?.into_iter().map(decode).collect()
+        ranked(db, &self.0, &span, self.len(), ranks, from).await?.into_iter().map(decode).collect()
     }
 
     /// The entries before and after `span`, which is not empty.

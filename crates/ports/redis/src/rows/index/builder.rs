@@ -63,7 +63,7 @@ pub(super) async fn step(txn: &mut Txn, meta_key: Bytes, element: Bytes) -> Resu
         elements.push(Bytes::copy_from_slice(&element[..element.len().min(START_BYTES)]));
         if bytes < STEP_BYTES || elements.len() < 2 { ControlFlow::Continue(0) } else { ControlFlow::Break(()) }
     };
-    tree.walk(txn, &meta_key, (&span, false), count.min(STEP_ELEMENTS) as usize, &mut visit).await?;
+    tree.walk(txn, &meta_key, &span, false, count.min(STEP_ELEMENTS) as usize, &mut visit).await?;
     let pieces = cut(Entry { start: span.start, count, child: None }, &elements);
     let [_, .., rest] = &pieces[..] else { return Ok(None) };
     // The index is small, and workers may need ranks to drain a full database.

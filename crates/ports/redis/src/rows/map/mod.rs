@@ -179,7 +179,7 @@ impl Map {
         if let (Kind::List | Kind::Hash, Elements::Rows(tree), 1..) = (self.kind, &self.elements, skip)
             && tree.width.is_none()
         {
-            let last = Box::pin(tree.nth_in(db.txn, &self.location.key, (&span, reverse), skip - 1)).await?;
+            let last = Box::pin(tree.nth_in(db.txn, &self.location.key, &span, reverse, skip - 1)).await?;
             let Some(last) = last else { return Ok(Vec::new()) };
             span = span.beyond(&last, reverse);
             skip = 0;
@@ -224,7 +224,7 @@ impl Map {
         let pairs = match &self.elements {
             Elements::Inline(pairs) => directed(pairs.iter().filter(|(element, _)| span.contains(element)), reverse),
             Elements::Rows(tree) => {
-                return Box::pin(tree.walk(db.txn, &self.location.key, (span, reverse), limit, visit)).await;
+                return Box::pin(tree.walk(db.txn, &self.location.key, span, reverse, limit, visit)).await;
             }
         };
         let kept = pairs.take(limit).map_while(|(element, value)| visit(element.clone(), value).continue_value());

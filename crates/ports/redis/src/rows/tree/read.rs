@@ -12,6 +12,13 @@ use crate::{Error, Result};
 
 const PAGE_KEYS: usize = 4096;
 
+/// Which elements of which tree a walk visits, and in which direction.
+struct Traversal<'a> {
+    meta_key: &'a [u8],
+    span: &'a Span,
+    reverse: bool,
+}
+
 impl Tree {
     /// Looks up many elements, with one batched read for each level of the tree. The first also caches `prefetch`.
     pub async fn get_many(
@@ -52,12 +59,13 @@ impl Tree {
         &self,
         txn: &mut Txn,
         meta_key: &[u8],
-        (span, reverse): (&Span, bool),
+        span: &Span,
+        reverse: bool,
         mut limit: usize,
         visit: &mut Visitor<'_>,
     ) -> Result<()> {
         for Part { rows, live } in directed(self.top(meta_key).parts(txn, &self.extents, span).into_iter(), reverse) {
-            let left = self.walk_rows(txn, meta_key, rows, (span, reverse), limit, visit).await?;
+            let left = self.walk_rows(txn, rows, Traversal { meta_key, span, reverse }, limit, visit).await?;
             if left > 0 && live.is_some_and(|live| live != (limit - left) as u64) {
                 return Err(damaged());
             }
@@ -70,12 +78,12 @@ impl Tree {
     async fn walk_rows(
         &self,
         txn: &mut Txn,
-        meta_key: &[u8],
         rows: Interval,
-        (span, reverse): (&Span, bool),
+        traversal: Traversal<'_>,
         mut limit: usize,
         visit: &mut Visitor<'_>,
     ) -> Result<usize> {
+        let Traversal { meta_key, span, reverse } = traversal;
         let mut stack = vec![(rows, self.top(meta_key), 0)];
         let mut path = Vec::new();
         while let Some((rows, level, depth)) = stack.pop().filter(|_| limit > 0) {
@@ -132,7 +140,8 @@ impl Tree {
                 (None, None) => txn.count(rows).await?,
                 (None, Some(_)) => {
                     let pass = &mut |_: Bytes, _: &Bytes| ControlFlow::Continue(0);
-                    (usize::MAX - self.walk_rows(txn, meta_key, rows, (span, false), usize::MAX, pass).await?) as u64
+                    let traversal = Traversal { meta_key, span, reverse: false };
+                    (usize::MAX - self.walk_rows(txn, rows, traversal, usize::MAX, pass).await?) as u64
                 }
             };
         }
@@ -142,7 +151,7 @@ impl Tree {
     /// The element at `index`, found from the nearer end without reading values. No element may be long.
     pub async fn nth(&self, txn: &mut Txn, meta_key: &[u8], index: u64) -> Result<Bytes> {
         let from_back = self.extents.len() - 1 - index;
-        self.nth_in(txn, meta_key, (&Span::all(), from_back < index), from_back.min(index)).await?.ok_or_else(damaged)
+        self.nth_in(txn, meta_key, &Span::all(), from_back < index, from_back.min(index)).await?.ok_or_else(damaged)
     }
 
     /// The element at `index` in a scan of `span`, found without reading values. No element may be long.
@@ -150,7 +159,8 @@ impl Tree {
         &self,
         txn: &mut Txn,
         meta_key: &[u8],
-        (span, reverse): (&Span, bool),
+        span: &Span,
+        reverse: bool,
         index: u64,
     ) -> Result<Option<Bytes>> {
         let top = self.top(meta_key);
