@@ -62,7 +62,8 @@ impl Nemesis {
             None => *Harm::all().choose(rng).expect("there are cases"),
         };
         let mut affected = self.sound_replicas().await?;
-        let Replica { node, group, .. } = *affected.iter().choose(rng).context("there are no replicas")?;
+        let target = *affected.iter().choose(rng).context("there are no replicas")?;
+        let Replica { node, group, .. } = target;
         affected.retain(|replica| replica.node == node && (harm.loses_log() || replica.group == group));
         if harm == Harm::OldImage {
             self.take_image(node).await?;
@@ -74,7 +75,7 @@ impl Nemesis {
         let healed = HealMarker { fault: Some(Fault::BadDisk) }.line();
         self.cluster.note(node, &healed)?;
         self.mark_disk_fault(node, Fault::BadDisk, None)?;
-        let attempt = self.harm_and_wait(harm, (node, group), &affected, rng).await;
+        let attempt = self.harm_and_wait(harm, target, &affected, rng).await;
         self.cluster.note(node, &healed)?;
         attempt
     }
@@ -82,10 +83,11 @@ impl Nemesis {
     async fn harm_and_wait(
         &self,
         harm: Harm,
-        (node, group): (u64, u64),
+        target: Replica,
         affected: &BTreeSet<Replica>,
         rng: &mut StdRng,
     ) -> Result<Attempt> {
+        let Replica { node, group, .. } = target;
         let data = self.cluster.data_dir(node);
         let since = self.cluster.log_len(node);
         let mut change_file = |change: Change, kind: FileKind| {

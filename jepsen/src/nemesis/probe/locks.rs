@@ -145,7 +145,9 @@ impl Nemesis {
         // Otherwise the first transaction leaves no trace at the second one's primary.
         let map = required(self.client.routes().await)?;
         let group = |key: &Bytes| anyhow::Ok(route_of(&map, key)?.group_id);
-        let [one, other, last] = [group(&first)?, group(&second)?, group(&third)?];
+        let one = group(&first)?;
+        let other = group(&second)?;
+        let last = group(&third)?;
         ensure!(one != other && other != last, "one group has two of the keys");
         let now = self.now().await?;
         txns.commit(puts(id, 1, now, &[first, second.clone()])).await?;
