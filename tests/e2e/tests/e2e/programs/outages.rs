@@ -30,16 +30,25 @@ use crate::port::{wait_all_serving, with_ports_of_0_4};
 use crate::redis::Redis;
 use crate::redis::sentinel::{agreed, port};
 
-/// The name of each queue, its entry in `programs.toml`, and its script.
-const QUEUES: [(&str, &str, &str); 8] = [
-    ("celery", "celery", "with_celery.py"),
-    ("celery-sentinel", "celery", "with_celery.py"),
-    ("celery-sqs", "celery-aws", "with_celery_sqs.py"),
-    ("rq", "rq", "with_rq.py"),
-    ("rq-idle", "rq", "with_idle_rq.py"),
-    ("sidekiq", "sidekiq", "with_sidekiq.rb"),
-    ("bullmq", "bullmq", "with_bullmq.cjs"),
-    ("sqs", "boto3", "with_sqs.py"),
+/// How to run a queue library.
+struct Library {
+    /// The name of the queue.
+    name: &'static str,
+    /// The entry in `programs.toml`.
+    id: &'static str,
+    /// The script that runs the worker and the producer.
+    file: &'static str,
+}
+
+const QUEUES: [Library; 8] = [
+    Library { name: "celery", id: "celery", file: "with_celery.py" },
+    Library { name: "celery-sentinel", id: "celery", file: "with_celery.py" },
+    Library { name: "celery-sqs", id: "celery-aws", file: "with_celery_sqs.py" },
+    Library { name: "rq", id: "rq", file: "with_rq.py" },
+    Library { name: "rq-idle", id: "rq", file: "with_idle_rq.py" },
+    Library { name: "sidekiq", id: "sidekiq", file: "with_sidekiq.rb" },
+    Library { name: "bullmq", id: "bullmq", file: "with_bullmq.cjs" },
+    Library { name: "sqs", id: "boto3", file: "with_sqs.py" },
 ];
 /// Each outage, its node, and its length in seconds. Those that make clients leave their node come last.
 const OUTAGES: [(Outage, NodeOf, u64); 6] = [
@@ -107,12 +116,8 @@ struct Queue {
 
 impl Queue {
     /// The producer pauses for `interval` after each job.
-    fn start(
-        parent: &Path,
-        (name, id, file): (&'static str, &str, &str),
-        addresses: &Addresses,
-        interval: Duration,
-    ) -> Self {
+    fn start(parent: &Path, library: Library, addresses: &Addresses, interval: Duration) -> Self {
+        let Library { name, id, file } = library;
         let dir = parent.join(name);
         std::fs::create_dir(&dir).unwrap();
         let processes = ["work", "produce"].map(|role| {
@@ -232,7 +237,7 @@ fn celery_and_sidekiq_lose_no_job_when_their_node_is_killed_three_times_as_root(
         let dir = redis.cluster.dir();
         let rounds = std::fs::File::create(dir.join("round")).unwrap();
         // These follow Sentinel mode's master.
-        let rows = QUEUES.into_iter().filter(|(name, ..)| ["celery-sentinel", "sidekiq"].contains(name));
+        let rows = QUEUES.into_iter().filter(|row| ["celery-sentinel", "sidekiq"].contains(&row.name));
         let mut queues = Vec::from_iter(rows.map(|row| Queue::start(dir, row, &addresses, Duration::from_millis(10))));
         for round in 0..=3 {
             if round > 0 {
@@ -257,7 +262,10 @@ fn huey_and_taskiq_lose_no_job_when_their_node_is_killed_three_times_as_root() {
         let addresses = Addresses { redis: port(&redis, victim.0).parse().unwrap(), ..addresses };
         let cluster = &redis.cluster;
         let rounds = std::fs::File::create(cluster.dir().join("round")).unwrap();
-        let rows = [("huey", "huey", "with_huey.py"), ("taskiq", "taskiq", "with_taskiq.py")];
+        let rows = [
+            Library { name: "huey", id: "huey", file: "with_huey.py" },
+            Library { name: "taskiq", id: "taskiq", file: "with_taskiq.py" },
+        ];
         let mut queues = rows.map(|row| Queue::start(cluster.dir(), row, &addresses, Duration::from_millis(10)));
         for round in 0..=3 {
             if round > 0 {

@@ -16,14 +16,22 @@ use crate::compat::released_binary;
 use crate::port::wait_rows;
 
 const SIDEKIQ_JOB: &str = r#"{"class":"Mail","args":[],"jid":"b4a577edbccf1d805744efa9"}"#;
-/// A queue of each library that pops before it records, a job in it, and a worker's fetch.
-const FETCHES: [(&str, &str, &str); 5] = [
-    ("queue:default", SIDEKIQ_JOB, "BRPOP queue:default 2"),
-    ("rq:queue:default", "id", "LPOP rq:queue:default"),
-    ("huey.redis.shop", "pickle", "BRPOP huey.redis.shop 1"),
-    ("resque:queue:mail", r#"{"class":"Mail","args":[]}"#, "LPOP resque:queue:mail"),
-    ("taskiq", r#"{"task_id":"1"}"#, "BRPOP taskiq 0"),
+/// One fetch for each library that pops a job before it records it.
+const FETCHES: [Fetch<'static>; 5] = [
+    Fetch { list: "queue:default", job: SIDEKIQ_JOB, pop: "BRPOP queue:default 2" },
+    Fetch { list: "rq:queue:default", job: "id", pop: "LPOP rq:queue:default" },
+    Fetch { list: "huey.redis.shop", job: "pickle", pop: "BRPOP huey.redis.shop 1" },
+    Fetch { list: "resque:queue:mail", job: r#"{"class":"Mail","args":[]}"#, pop: "LPOP resque:queue:mail" },
+    Fetch { list: "taskiq", job: r#"{"task_id":"1"}"#, pop: "BRPOP taskiq 0" },
 ];
+
+/// A library's queue, a job in it, and the command with which a worker pops the job.
+#[derive(Clone, Copy)]
+struct Fetch<'a> {
+    list: &'a str,
+    job: &'a str,
+    pop: &'a str,
+}
 
 fn builder(nodes: u64) -> ClusterBuilder {
     Cluster::builder().nodes(nodes).data_groups(1)
@@ -37,7 +45,8 @@ pub async fn settled_length(redis: &Redis, list: &str) -> String {
 }
 
 /// Pushes a job, and returns a connection to `node` that has popped it.
-async fn fetch(redis: &Redis, node: u64, (list, job, pop): (&str, &str, &str)) -> Client {
+async fn fetch(redis: &Redis, node: u64, case: Fetch<'_>) -> Client {
+    let Fetch { list, job, pop } = case;
     let mut worker = redis.client(node).await;
     worker.call(["LPUSH", list, job]).await.unwrap();
     assert!(text(&mut worker, pop).await.contains(job), "{pop}");
@@ -105,14 +114,15 @@ async fn a_client_that_reads_its_reply_and_leaves_keeps_its_element() {
 async fn the_job_of_each_library_returns_after_a_reset_with_the_reply_unread() {
     let redis = Redis::start(builder(1)).await;
     let compact_task = task(1);
-    let fetches = Vec::from_iter(FETCHES.into_iter().chain([("celery", compact_task.as_str(), "BRPOP celery 1")]));
-    for (list, job, pop) in &fetches {
+    let celery = Fetch { list: "celery", job: &compact_task, pop: "BRPOP celery 1" };
+    let fetches = [&FETCHES[..], &[celery]].concat();
+    for Fetch { list, job, pop } in &fetches {
         redis.client(1).await.call(["LPUSH", *list, *job]).await.unwrap();
         let mut worker = TcpStream::connect(redis.address(1)).unwrap();
         worker.write_all(format!("{pop}\r\n").as_bytes()).unwrap();
         worker.peek(&mut [0]).unwrap();
     }
-    for (list, ..) in fetches {
+    for Fetch { list, .. } in fetches {
         assert_eq!(settled_length(&redis, list).await, "1", "{list}");
     }
 }
@@ -158,7 +168,7 @@ async fn a_stopping_node_returns_a_new_job_whose_worker_still_needs_it() {
     let working = async {
         let is_closed = async || TcpStream::connect(redis.address(1)).err().ok_or("it accepts connections");
         eventually("the port to close", is_closed).await;
-        send(&mut sidekiq, FETCHES[0].2).await;
+        send(&mut sidekiq, FETCHES[0].pop).await;
         send(&mut resque, "SET resque:worker:1 job").await;
         drop(celery);
     };
@@ -225,7 +235,7 @@ async fn the_job_of_each_library_returns_when_its_node_is_killed() {
         workers.push(fetch(&redis, 2, row).await);
     }
     redis.cluster.node(NodeId(2)).kill().unwrap();
-    for (list, ..) in FETCHES {
+    for Fetch { list, .. } in FETCHES {
         assert_eq!(settled_length(&redis, list).await, "1", "{list}");
     }
 }

@@ -87,13 +87,15 @@ pub(crate) async fn replace(cluster: &Cluster, node: NodeId, binary: &Option<Pat
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_can_roll_back_only_while_frozen() {
     let builds = tempfile::tempdir().unwrap();
-    upgrade_and_roll_back((None, OWN_VERSION), (Some(build_with_version("7.3", builds.path()).unwrap()), "7.3")).await;
+    let future = Build { binary: Some(build_with_version("7.3", builds.path()).unwrap()), version: "7.3" };
+    upgrade_and_roll_back(Build::OWN, future).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn the_last_release_upgrades_under_load_and_rolls_back_while_frozen() {
-    upgrade_and_roll_back((Some(released_binary()), LAST_RELEASE), (None, OWN_VERSION)).await;
+    let released = Build { binary: Some(released_binary()), version: LAST_RELEASE };
+    upgrade_and_roll_back(released, Build::OWN).await;
 }
 
 /// Uses the features of the last release, which a frozen cluster must still offer.
@@ -138,13 +140,97 @@ async fn use_feed(cluster: &Cluster, round: u64) {
     cli.text("--timeout 1m del round --keyspace app1").await;
 }
 
-/// A binary (`None` is this build) and its version.
-type Build = (Option<PathBuf>, &'static str);
+/// A binary and its version.
+struct Build {
+    /// `None` is this build.
+    binary: Option<PathBuf>,
+    version: &'static str,
+}
 
-async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Build) {
-    let is_deep = old_version == LAST_RELEASE;
+impl Build {
+    const OWN: Self = Self { binary: None, version: OWN_VERSION };
+}
+
+/// Asserts that the cluster has this version, and has never had a later one.
+async fn assert_version(client: &Client, wanted: &str) {
+    let state = state(client).await;
+    assert_eq!(
+        (format_version(state.cluster_version.as_ref()), format_version(state.high_water.as_ref())),
+        (wanted.into(), wanted.into())
+    );
+}
+
+/// Rolls `new` out on a frozen cluster, rolls it back, and rolls it out for good.
+async fn roll_out_back_and_out(cluster: &Cluster, client: &Client, old: &Build, new: &Build, is_deep: bool) {
+    let interval = Interval::new("c", End::Key("d".into())).unwrap();
+    let shuttle = Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(4)] };
+    // The replaced node leads two groups, and drives a move of one account and an adoption. Equal digests show that both
+    // versions apply them alike.
+    let replace_and_move = async |node: NodeId, binary: &Option<PathBuf>| {
+        replace(cluster, node, binary).await;
+        if node == NodeId(1) {
+            for group in [GroupId::DEFAULT, GroupId(2)] {
+                cluster.lead(group, node, TIMEOUT).await.unwrap();
+            }
+            let job = shuttle.begin(Pace::RELAXED).await.unwrap();
+            assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
+            use_released_features(cluster, &format!("app{job}")).await;
+            if is_deep {
+                ports::use_redis_formats(cluster.node(node), job.0).await;
+                ports::use_formats_of_0_6(cluster.node(node), job.0).await;
+                ports::use_formats_of_0_7(cluster.node(node), job.0).await;
+                use_feed(cluster, job.0).await;
+            }
+            cluster.assert_replicas_equal().await.unwrap();
+        }
+    };
+    cluster_version(client, old.version).await;
+    client.compat(CompatAction::Freeze, ACTOR).await.unwrap();
+
+    // Roll out the new version, passing through mixed versions.
+    for id in cluster.node_ids() {
+        replace_and_move(id, &new.binary).await;
+    }
+    versions(client, &[(1, new.version), (2, new.version), (3, new.version)]).await;
+    assert_version(client, old.version).await;
+
+    // Roll back completely before unfreezing, so that the cluster version cannot rise.
+    for id in cluster.node_ids() {
+        replace_and_move(id, &old.binary).await;
+    }
+    versions(client, &[(1, old.version), (2, old.version), (3, old.version)]).await;
+    let unfrozen = client.compat(CompatAction::Unfreeze, ACTOR).await.unwrap();
+    assert_eq!((format_version(unfrozen.cluster_version.as_ref()), unfrozen.freeze), (old.version.to_owned(), None));
+    wait_stable(client).await;
+    assert_version(client, old.version).await;
+
+    // Roll out again. The cluster version rises only after the last node is upgraded.
+    for id in cluster.node_ids() {
+        assert_version(client, old.version).await;
+        replace(cluster, id, &new.binary).await;
+    }
+    cluster_version(client, new.version).await;
+    assert_version(client, new.version).await;
+}
+
+/// Asserts that a node of an upgraded cluster does not start from `old`, and restarts it from `new`.
+async fn assert_refused(cluster: &Cluster, old: &Build, new: &Build) {
+    let node = cluster.node(NodeId(3));
+    assert!(node.terminate(TIMEOUT).await.unwrap().success());
+    node.set_binary(old.binary.clone());
+    node.start().unwrap();
+    let status = node.wait_exit(TIMEOUT).await.unwrap();
+    assert!(!status.success(), "{status}");
+    assert!(node.log().contains(&format!("Upgrade the node to {} or later", new.version)), "{}", node.log());
+    node.set_binary(new.binary.clone());
+    node.start().unwrap();
+    cluster.wait_ready(TIMEOUT).await.unwrap();
+}
+
+async fn upgrade_and_roll_back(old: Build, new: Build) {
+    let is_deep = old.version == LAST_RELEASE;
     let cluster = if is_deep { with_all_ports(Cluster::builder()) } else { Cluster::builder() }.prepare().unwrap();
-    cluster.nodes().iter().for_each(|node| node.set_binary(old.clone()));
+    cluster.nodes().iter().for_each(|node| node.set_binary(old.binary.clone()));
     cluster.start_all(TIMEOUT).await.unwrap();
     let client = Client::connect(cluster.endpoints()).await.unwrap();
     if is_deep {
@@ -153,28 +239,6 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     let bank = Bank { accounts: 9, initial_balance: 100 };
     let report = Arc::default();
     bank.fill(&client).await.unwrap();
-    let interval = Interval::new("c", End::Key("d".into())).unwrap();
-    let shuttle = Shuttle { client: client.clone(), interval, groups: [GroupId(2), GroupId(4)] };
-    // The replaced node leads two groups, and drives a move of one account and an adoption. Equal digests show that both
-    // versions apply them alike.
-    let replace_and_move = async |node: NodeId, binary: &Option<PathBuf>| {
-        replace(&cluster, node, binary).await;
-        if node == NodeId(1) {
-            for group in [GroupId::DEFAULT, GroupId(2)] {
-                cluster.lead(group, node, TIMEOUT).await.unwrap();
-            }
-            let job = shuttle.begin(Pace::RELAXED).await.unwrap();
-            assert_eq!(shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Done);
-            use_released_features(&cluster, &format!("app{job}")).await;
-            if is_deep {
-                ports::use_redis_formats(cluster.node(node), job.0).await;
-                ports::use_formats_of_0_6(cluster.node(node), job.0).await;
-                ports::use_formats_of_0_7(cluster.node(node), job.0).await;
-                use_feed(&cluster, job.0).await;
-            }
-            cluster.assert_replicas_equal().await.unwrap();
-        }
-    };
     let ledger = Arc::new(Ledger::new());
     let stop = CancellationToken::new();
     let rows = (0u64..).map(|n| (format!("k{n:08}").into(), "value".into()));
@@ -183,55 +247,8 @@ async fn upgrade_and_roll_back((old, old_version): Build, (new, new_version): Bu
     let load = Load { rows, on_row: Arc::new(move |_, _| tokio::task::block_in_place(|| std::thread::sleep(pause))) };
     let writers = Client::connect(cluster.endpoints()).await.unwrap();
     let rolling = async {
-        let assert_version = async |wanted: &str| {
-            let state = state(&client).await;
-            assert_eq!(
-                (format_version(state.cluster_version.as_ref()), format_version(state.high_water.as_ref())),
-                (wanted.into(), wanted.into())
-            );
-        };
-        cluster_version(&client, old_version).await;
-        client.compat(CompatAction::Freeze, ACTOR).await.unwrap();
-
-        // Roll out the new version, passing through mixed versions.
-        for id in cluster.node_ids() {
-            replace_and_move(id, &new).await;
-        }
-        versions(&client, &[(1, new_version), (2, new_version), (3, new_version)]).await;
-        assert_version(old_version).await;
-
-        // Roll back completely before unfreezing, so that the cluster version cannot rise.
-        for id in cluster.node_ids() {
-            replace_and_move(id, &old).await;
-        }
-        versions(&client, &[(1, old_version), (2, old_version), (3, old_version)]).await;
-        let unfrozen = client.compat(CompatAction::Unfreeze, ACTOR).await.unwrap();
-        assert_eq!(
-            (format_version(unfrozen.cluster_version.as_ref()), unfrozen.freeze),
-            (old_version.to_owned(), None)
-        );
-        wait_stable(&client).await;
-        assert_version(old_version).await;
-
-        // Roll out again. The cluster version rises only after the last node is upgraded.
-        for id in cluster.node_ids() {
-            assert_version(old_version).await;
-            replace(&cluster, id, &new).await;
-        }
-        cluster_version(&client, new_version).await;
-        assert_version(new_version).await;
-
-        // The old version is now refused.
-        let node = cluster.node(NodeId(3));
-        assert!(node.terminate(TIMEOUT).await.unwrap().success());
-        node.set_binary(old.clone());
-        node.start().unwrap();
-        let status = node.wait_exit(TIMEOUT).await.unwrap();
-        assert!(!status.success(), "{status}");
-        assert!(node.log().contains(&format!("Upgrade the node to {new_version} or later")), "{}", node.log());
-        node.set_binary(new.clone());
-        node.start().unwrap();
-        cluster.wait_ready(TIMEOUT).await.unwrap();
+        roll_out_back_and_out(&cluster, &client, &old, &new, is_deep).await;
+        assert_refused(&cluster, &old, &new).await;
         // The restarts have left the leaders uneven, and the planner leaves them so.
         assert_eq!(client.balance_policy().await.unwrap().mode, "off");
         assert_eq!(crate::elastic::planner_actions(&client).await, [""; 0]);
