@@ -64,10 +64,10 @@ impl Net {
 
     /// Describes the network for reports.
     pub fn describe(&self) -> String {
-        match (&self.kind, &self.why) {
-            (Kind::Namespaces(_), _) => "network namespaces".to_owned(),
-            (Kind::Loopback(_), why) => {
-                format!("loopback with proxies ({})", why.as_deref().unwrap_or("no namespaces"))
+        match &self.kind {
+            Kind::Namespaces(_) => "network namespaces".to_owned(),
+            Kind::Loopback(_) => {
+                format!("loopback with proxies ({})", self.why.as_deref().unwrap_or("no namespaces"))
             }
         }
     }

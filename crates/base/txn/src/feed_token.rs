@@ -164,7 +164,8 @@ mod tests {
     fn a_batch_that_was_read_ahead_commits_only_after_the_one_before_it() {
         let tracker = FeedTracker::default();
         let [first, second] = ["1", "2"].map(|bytes| tracker.token(bytes.into()));
-        let [one, other] = [Arc::default(), Arc::default()];
+        let one = Arc::default();
+        let other = Arc::default();
         first.report_open(&one);
         second.report_open(&other);
         assert!(first.check_current().is_ok() && second.check_current().is_err());

@@ -68,9 +68,10 @@ fn element(input: &mut &[u8]) -> Result<Option<Element>, ProtocolError> {
         (b'*', b"-1") => Reply::NullArray,
         (b'$' | b'=', _) => {
             let Some(body) = input.split_off(..length()? + 2) else { return Ok(None) };
-            match (kind, body.strip_suffix(b"\r\n").ok_or(INVALID)?) {
-                (b'$', body) => Reply::Bulk(Bytes::copy_from_slice(body)),
-                (_, body) => Reply::Verbatim(Bytes::copy_from_slice(body.get(4..).ok_or(INVALID)?)),
+            let body = body.strip_suffix(b"\r\n").ok_or(INVALID)?;
+            match kind {
+                b'$' => Reply::Bulk(Bytes::copy_from_slice(body)),
+                _ => Reply::Verbatim(Bytes::copy_from_slice(body.get(4..).ok_or(INVALID)?)),
             }
         }
         (b'*', _) => return begun(Reply::Array, length()?),

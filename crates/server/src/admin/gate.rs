@@ -65,9 +65,12 @@ pub(super) async fn guard(
         }
         Ok::<_, ApiError>(next.run(request).await)
     };
-    let result = match (&mut command, pin!(tokio::time::timeout(REQUEST_TIMEOUT, handled))) {
-        (Some(command), work) => command.run(work).await,
-        (None, work) => work.await,
+    let result = {
+        let work = pin!(tokio::time::timeout(REQUEST_TIMEOUT, handled));
+        match &mut command {
+            Some(command) => command.run(work).await,
+            None => work.await,
+        }
     };
     let response = result.unwrap_or_else(|_| Err(timed_out(rule, is_read).into())).into_response();
     if let Some(command) = &mut command {

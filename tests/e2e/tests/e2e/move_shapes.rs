@@ -320,7 +320,9 @@ async fn a_range_with_many_orphaned_locks_moves_once_they_are_resolved() {
     let builder = Cluster::builder().set("txn.lock_ttl_ms", 40_000).set("limits.max_requests", 20_000);
     let fixture = Fixture::of(builder).await;
     let cluster = &fixture.cluster;
-    let [here, there, lost] = [NodeId(1), NodeId(2), NodeId(3)];
+    let here = NodeId(1);
+    let there = NodeId(2);
+    let lost = NodeId(3);
     for (group, node) in [(GroupId::DEFAULT, here), (GroupId(2), here), (GroupId(3), there)] {
         cluster.lead(group, node, TIMEOUT).await.unwrap();
     }

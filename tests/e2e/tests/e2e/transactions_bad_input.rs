@@ -361,14 +361,15 @@ async fn read_validation_limits_live_rows_and_deleted_keys_separately() {
             let before = this.value(LEFT).await;
             let response = this
                 .commit(v1::TxnCommitRequest { read_ranges: vec![queue.clone()], ..request(id, start_ts, mutations) });
-            match (response.await, refusal) {
-                (response, Some(part)) => {
+            let response = response.await;
+            match refusal {
+                Some(part) => {
                     let message = refused(response, Reason::BatchTooLarge, &case);
                     assert!(message.contains(part), "{case}: {message}");
                     this.wait_unlocked().await;
                     assert_eq!(this.value(LEFT).await, before, "{case}");
                 }
-                (response, None) => {
+                None => {
                     response.expect(&case);
                     assert_eq!(this.value(LEFT).await.as_deref(), Some(case.as_bytes()));
                 }

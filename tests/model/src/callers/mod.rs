@@ -136,14 +136,17 @@ impl CallersModel {
     pub fn all() -> Vec<Self> {
         let mut models = Vec::new();
         for is_secondary_first in [true, false] {
-            let commit = |id, (number, coordinator), (keys, fingerprint)| {
-                let txn = TxnRef { id, attempt: Attempt { number, coordinator } };
+            let commit = |id, attempt, (keys, fingerprint)| {
+                let txn = TxnRef { id, attempt };
                 Commit { txn, start_ts: LATE, keys, fingerprint, is_secondary_first }
             };
-            let [same, changed, reversed] = [(["a", "z"], 1), (["a", "z"], 2), (["z", "a"], 3)];
-            let first = commit(IDS[0], (1, 1), same);
-            models.push(Self { commits: [first, commit(IDS[1], (1, 0), reversed)] });
-            for attempt in [(1, 0), (u32::MAX, 0)] {
+            let same = (["a", "z"], 1);
+            let changed = (["a", "z"], 2);
+            let reversed = (["z", "a"], 3);
+            let first = commit(IDS[0], Attempt { number: 1, coordinator: 1 }, same);
+            models.push(Self { commits: [first, commit(IDS[1], Attempt { number: 1, coordinator: 0 }, reversed)] });
+            for number in [1, u32::MAX] {
+                let attempt = Attempt { number, coordinator: 0 };
                 models.extend(
                     [same, changed, reversed].map(|writes| Self { commits: [first, commit(IDS[0], attempt, writes)] }),
                 );

@@ -74,7 +74,8 @@ fn a_quota_is_shared_with_the_other_processes_below_it() {
 
 #[test]
 fn the_lowest_threshold_for_throttling_is_a_memory_limit_but_a_reservation_is_not() {
-    let [own, pod] = [("cg/pod/node/memory.high", "3145728\n"), ("cg/pod/memory.high", "1048576\n")];
+    let own = ("cg/pod/node/memory.high", "3145728\n");
+    let pod = ("cg/pod/memory.high", "1048576\n");
     assert_eq!(measure(&V2, &[own]).2, 3);
     assert_eq!(measure(&V2, &[own, ("cg/pod/node/memory.max", "5242880\n")]).2, 3);
     assert_eq!(measure(&V2, &[own, ("cg/pod/node/memory.max", "2097152\n")]).2, 2);

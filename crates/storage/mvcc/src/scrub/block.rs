@@ -59,7 +59,11 @@ pub fn indexed_blocks(content: &[u8]) -> Option<Vec<Range<usize>>> {
     let mut rest = entries(content)?;
     let mut found = Vec::new();
     while !rest.is_empty() {
-        let (0, key_len) = (varint(&mut rest)?, varint(&mut rest)?) else { return None };
+        let shared_len = varint(&mut rest)?;
+        let key_len = varint(&mut rest)?;
+        if shared_len != 0 {
+            return None;
+        }
         rest = rest.get(key_len..)?;
         found.push(handle(&mut rest)?);
     }

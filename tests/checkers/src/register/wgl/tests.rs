@@ -136,7 +136,8 @@ fn known_bad_histories_are_rejected() {
 #[test]
 fn a_violation_names_the_operations_that_cannot_come_next() {
     let refused = operation(5, 6, Action::Write { value: 3 }, Completion::Refused);
-    let [lost, stale] = [lost_write(7, 4), read(8, 9, Some((1, 10)))];
+    let lost = lost_write(7, 4);
+    let stale = read(8, 9, Some((1, 10)));
     let linearized = [write(1, 2, 1, 10), write(3, 4, 2, 11)];
     let operations = [&linearized[..], &[refused, lost.clone(), stale.clone()]].concat();
     let Verdict::Violation(violation) = verdict(&operations) else { panic!("a stale read") };

@@ -193,8 +193,8 @@ async fn users_and_tokens_follow_an_encrypted_repository_with_their_removals_on_
         [(&to, "--recipient"), (&from, "--identity")].map(|(line, flag)| &line[line.find(flag).unwrap()..]);
     source.run(&["role create old --read=", "role create new --read=", "user create app --role old"]).await;
     source.run(&["user create left --role old", "token create left --ttl 1d", "balance set dead_after 17m"]).await;
-    let [revoked, extended] =
-        [source.client.create_token("app", HOUR).await, source.client.create_token("app", HOUR).await];
+    let revoked = source.client.create_token("app", HOUR).await;
+    let extended = source.client.create_token("app", HOUR).await;
     source.run(&[&format!("backup create REPO --with-tokens {recipient}")]).await;
     standby.run(&["user create local --role monitor", "balance set leader_zones own"]).await;
     standby.expect("standby follow REPO", 4, "identity").await;

@@ -72,7 +72,9 @@ async fn history_outlasts_the_retention_until_a_compaction() {
     let read = async |revision| client.call(pb::RangeRequest { revision, ..range("k") }).await.unwrap().kvs.remove(0);
     let revisions = native.keyspace_status("etcd", false).await.unwrap().served.unwrap().revisions.unwrap();
     let first = drover_wire::decode_revisions(revisions).unwrap().timestamp(write("1").await);
-    let [_, third, _] = [write("2").await, write("3").await, write("4").await];
+    write("2").await;
+    let third = write("3").await;
+    write("4").await;
     client.call(pb::CompactionRequest { revision: third, ..Default::default() }).await.unwrap();
     wait_for_match!("the compacted versions to be collected", TIMEOUT, native.get_at("k", first).await,
         Err(error) if error.reason == Reason::SnapshotTooOld);

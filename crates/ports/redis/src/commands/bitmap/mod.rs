@@ -17,10 +17,11 @@ pub(crate) async fn bitcount(db: &mut Db<'_>, mut args: Args<'_>) -> Result<Repl
     let bits = match args.len() {
         _ if !bitmap.exists() => 0..0,
         0 => 0..bitmap.len() * 8,
-        2 | 3 => match (args.integer()?, args.integer()?) {
-            (first, last) if first < 0 && last < first => 0..0,
-            (first, last) => bit_range(first, last, unit_bits(args)?, bitmap.len()),
-        },
+        2 | 3 => {
+            let first = args.integer()?;
+            let last = args.integer()?;
+            if first < 0 && last < first { 0..0 } else { bit_range(first, last, unit_bits(args)?, bitmap.len()) }
+        }
         _ => return Err(Error::SYNTAX),
     };
     let mut count = 0;

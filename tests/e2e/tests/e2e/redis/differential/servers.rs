@@ -39,7 +39,9 @@ impl Servers {
                     std::assert_matches!(call(&mut client, hello).await, Reply::Array(_) | Reply::Map(_));
                     client
                 };
-                let [drover, valkey, redis] = [node.redis_address(), valkey.address(), redis.address()];
+                let drover = node.redis_address();
+                let valkey = valkey.address();
+                let redis = redis.address();
                 connections.push([connect(drover).await, connect(valkey).await, connect(redis).await]);
             }
         }
