@@ -8,7 +8,6 @@ use drover_front::Ingress;
 use drover_kit::socket::HttpSettings;
 use drover_transport::PeerPool;
 use drover_types::{ClusterId, Error, Reason};
-use tokio_util::sync::CancellationToken;
 
 use super::attempts::Attempts;
 use super::compat::LastKnown;
@@ -58,14 +57,13 @@ impl Api {
         })
     }
 
-    /// Connects the API to the running node, and runs its background work until `stop`.
+    /// Connects the API to the running node. The returned task does its background work.
     pub(crate) fn start(
         self: Arc<Self>,
         config: &Config,
         planner: &Arc<PlannerDriver>,
         peers: &Arc<PeerPool>,
-        stop: CancellationToken,
-    ) {
+    ) -> impl Future<Output = ()> + use<> {
         let nodes = || Arc::clone(&planner.nodes);
         let front = || Arc::clone(&planner.nodes.view().front);
         let services = Arc::clone(self.services.get_or_init(|| {
@@ -82,11 +80,11 @@ impl Api {
                 last_known: LastKnown::default(),
             })
         }));
-        tokio::spawn(stop.run_until_cancelled_owned(async move {
+        async move {
             let view = services.nodes.view();
             let metrics = view.front.metrics();
             tokio::join!(self.attempts.record(&services), services.last_known.follow(view), metrics.sample_traffic());
-        }));
+        }
     }
 
     pub(super) fn services(&self) -> Result<Arc<Services>, Error> {

@@ -1,24 +1,19 @@
 //! Hands a node's work to its peers before it stops.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::CatalogRow;
-use drover_front::Front;
 use drover_kit::socket::Listener;
-use drover_transport::PeerPool;
 use drover_types::NodeId;
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
 use futures::future::join_all;
-use tokio_util::sync::CancellationToken;
 
+use super::Node;
 use super::health::set_health;
-use super::peers::PeerService;
-use super::replicas::{Replicas, Successors};
+use super::replicas::Successors;
 use crate::services::balance::read_policy;
-use crate::status::Nodes;
 
 /// Timeout for notifying peers of the shutdown and learning which of them keep running.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,19 +24,6 @@ const CATALOG_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long the transfers to `leader_zones` may take in all, after which any successor will do.
 const ZONES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The components involved in draining a node.
-pub(super) struct Node {
-    pub front: Arc<Front>,
-    pub nodes: Arc<Nodes>,
-    pub service: Arc<PeerService>,
-    pub replicas: Arc<Replicas>,
-    pub peers: Arc<PeerPool>,
-    pub health: tonic_health::server::HealthReporter,
-    /// Cancelled when shutdown begins. The node then reports unhealthy regardless of its replicas.
-    pub leaving: CancellationToken,
-    pub listeners: Vec<Listener>,
-}
-
 impl Node {
     /// The nodes that an operator has drained or is decommissioning. Without the catalog, any successor will do.
     async fn drained_nodes(&self) -> BTreeSet<NodeId> {
@@ -49,7 +31,7 @@ impl Node {
             return BTreeSet::new();
         }
         let deadline = Instant::now() + CATALOG_TIMEOUT;
-        let rows = self.front.coordinator().catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await;
+        let rows = self.peers.front.coordinator().catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await;
         let drained = |row| match row {
             CatalogRow::Node(node) if node.draining => Some(node.id),
             CatalogRow::Decommission(id) => Some(id),
@@ -63,9 +45,9 @@ impl Node {
         if !self.replicas.leads() {
             return Vec::new();
         }
-        let read = read_policy(&self.front, Instant::now() + CATALOG_TIMEOUT).await;
+        let read = read_policy(&self.peers.front, Instant::now() + CATALOG_TIMEOUT).await;
         let zones = read.map(|policy| policy.leader_zones).unwrap_or_default();
-        let statuses = if zones.is_empty() { Vec::new() } else { self.nodes.all().await };
+        let statuses = if zones.is_empty() { Vec::new() } else { self.status.nodes.all().await };
         let is_fit = |node: &&v1::NodeStatus| !node.disk_full && !node.disk_stalled && !node.disk_failing;
         let in_zone = |zone: &String| {
             statuses.iter().filter(is_fit).filter(|node| node.zone == *zone).map(|node| NodeId(node.node_id)).collect()
@@ -75,13 +57,13 @@ impl Node {
 
     /// Transfers leadership, refuses new requests and finishes those in flight. The future is dropped when the drain
     /// times out.
-    pub async fn drain(&self) {
-        self.leaving.cancel();
-        set_health(&self.health, false).await;
-        join_all(self.listeners.iter().map(Listener::drain)).await;
+    pub(super) async fn drain(&self) {
+        self.status.leaving.cancel();
+        set_health(&self.serving.health, false).await;
+        join_all(self.serving.listeners.iter().map(Listener::drain)).await;
         let (drained, zones) = tokio::join!(self.drained_nodes(), self.preferred_nodes());
         // If two nodes stop concurrently, at least one learns of the other before it chooses a successor.
-        let staying = self.peers.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
+        let staying = self.peers.pool.leave((Instant::now() + NOTIFY_TIMEOUT).into()).await;
         let preferred = &staying - &drained;
         let zones_end = Instant::now() + ZONES_TIMEOUT;
         for zone in zones {
@@ -93,9 +75,9 @@ impl Node {
         }
         let staying = Successors::Staying(&staying);
         self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
-        self.front.drain().await;
+        self.peers.front.drain().await;
         // Transfer again: a peer unaware of this shutdown may have transferred leadership here in the meantime.
         self.replicas.transfer_leadership(staying, TRANSFER_TIMEOUT).await;
-        self.service.idle().await;
+        self.peers.service.idle().await;
     }
 }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use drover_datadir::{DataDir, DataDirError};
+use drover_datadir::DataDirError;
 use drover_raftlog::{LogError, NodeLog};
 use drover_transport::{IdentityError, PeerPool};
 use drover_types::StoreId;
-use tokio::task::JoinHandle;
 
-use super::reversion::Reversion;
 use crate::listen::ListenError;
 
 /// Why a node failed to start or had to exit.
@@ -76,53 +74,19 @@ impl NodeError {
     }
 }
 
-/// Completes on a fatal error: the server exited, the log failed or lost entries, or the cluster rejected this node or is
-/// frozen at too old a version.
-#[expect(clippy::too_many_arguments, reason = "one for each source of a fatal error")]
-pub(super) async fn fail(
-    server: JoinHandle<()>,
-    log: &NodeLog,
-    announced: JoinHandle<Option<NodeError>>,
-    opening: JoinHandle<Option<NodeError>>,
-    mut replaced: tokio::sync::watch::Receiver<Option<drover_types::Error>>,
-    reversion: Reversion,
-    data: &DataDir,
-    peers: &PeerPool,
-) -> NodeError {
-    let refused = error_of(announced, "the node's heartbeat task");
-    let frozen = error_of(opening, "opening the node's ports");
-    let replaced = async {
-        match replaced.wait_for(Option::is_some).await.map(|known| known.clone()) {
-            Ok(Some(error)) => NodeError::Refused(error),
-            Ok(None) | Err(_) => std::future::pending().await,
+/// Completes once the Raft log has stopped after a failure.
+pub(super) async fn log_failure(log: &NodeLog) -> NodeError {
+    loop {
+        if let Some(error) = log.failure().filter(|_| log.has_stopped()) {
+            return NodeError::Failed(format!("the Raft log of this node failed: {error}"));
         }
-    };
-    let log_failed = async {
-        loop {
-            if let Some(error) = log.failure().filter(|_| log.has_stopped()) {
-                return NodeError::Failed(format!("the Raft log of this node failed: {error}"));
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    };
-    tokio::select! {
-        ended = server => match ended {
-            Ok(()) => NodeError::Failed("the gRPC server exited unexpectedly".to_owned()),
-            Err(error) => NodeError::Failed(format!("the gRPC server task failed: {error}")),
-        },
-        error = log_failed => error,
-        error = refused => error,
-        error = frozen => error,
-        error = replaced => error,
-        error = reversion.failure(data, peers) => error,
+        tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
-async fn error_of(task: JoinHandle<Option<NodeError>>, what: &str) -> NodeError {
-    match task.await {
-        Ok(Some(error)) => error,
-        // The task has succeeded, or the node is being stopped.
-        Ok(None) => std::future::pending().await,
-        Err(error) => NodeError::Failed(format!("{what} failed: {error}")),
-    }
+/// Completes once a peer reports that this node's id belongs to another data directory or process.
+pub(super) async fn replaced(peers: &PeerPool) -> NodeError {
+    let mut reports = peers.replaced();
+    let report = reports.wait_for(Option::is_some).await.ok().and_then(|known| known.clone());
+    NodeError::Refused(report.expect("`peers` keeps the channel open"))
 }

@@ -10,23 +10,21 @@ use std::time::Duration;
 use std::{fs, io};
 
 use drover_seams::blocking;
-use tokio_util::sync::CancellationToken;
 
 /// The file names in a directory, with their sizes.
 type Listing = BTreeMap<OsString, u64>;
 
-/// Empties each subdirectory of `snapshots` that is still unchanged after `keep`. Call it inside a tokio runtime,
-/// before any snapshot can arrive.
-pub fn expire(snapshots: &Path, keep: Duration, stop: CancellationToken) {
+/// Lists the subdirectories of `snapshots` at once. The returned task empties those that are still unchanged after `keep`.
+pub fn expire(snapshots: &Path, keep: Duration) -> impl Future<Output = ()> + use<> {
     let found = scan(snapshots);
-    if found.is_empty() {
-        return;
-    }
-    tokio::spawn(stop.run_until_cancelled_owned(async move {
+    async move {
+        if found.is_empty() {
+            return;
+        }
         tokio::time::sleep(keep).await;
         // The only possible error is a panic, which the panic hook reports.
         let _ = blocking::aside(move || remove_untouched(&found)).await;
-    }));
+    }
 }
 
 /// Lists the non-empty staging directories. Deletes interrupted installations, which must start over.

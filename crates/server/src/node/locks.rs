@@ -7,19 +7,15 @@ use std::time::{Duration, Instant};
 use drover_coordinator::Coordinator;
 use drover_coordinator::txn::LockSweep;
 use drover_types::GroupId;
-use tokio_util::sync::CancellationToken;
 
 /// Timeout for one sweep of one group.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Periodically resolves locks that coordinators left behind, until `stop`.
-pub async fn sweep_loop(coordinator: Arc<Coordinator>, lock_ttl: Duration, stop: CancellationToken) {
+/// Periodically resolves locks that coordinators left behind. Runs until it is dropped.
+pub async fn sweep_loop(coordinator: Arc<Coordinator>, lock_ttl: Duration) {
     let mut sweeps: BTreeMap<GroupId, LockSweep> = BTreeMap::new();
     loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            () = tokio::time::sleep(lock_ttl / 4) => {}
-        }
+        tokio::time::sleep(lock_ttl / 4).await;
         // Sweep concurrently, so that one blocked group does not delay the others.
         let rounds = coordinator.led_here().into_iter().map(|(id, group)| {
             let coordinator = Arc::clone(&coordinator);

@@ -39,7 +39,7 @@ pub struct LogMonitor {
     pub log: Arc<NodeLog>,
     pub data: Arc<DataDir>,
     /// An open handle to the log's directory, which stays valid if the directory is moved.
-    pub held: File,
+    pub held: Arc<File>,
     pub nodes: Arc<Nodes>,
     pub reversion: Reversion,
     /// A file that has failed its verification, and [`NodeLog::rewrites`] when it was listed.

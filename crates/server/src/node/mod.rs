@@ -1,16 +1,33 @@
-//! Assembles, runs and stops a node.
+//! Starts, runs and stops a node. This file has the order of both.
 //!
-//! # Model
+//! # Startup
 //!
-//! `run_node` builds the components from the bottom up, and starts one background task per duty. `replicas` opens and
-//! removes replicas as the `catalog` says, `peers` serves other nodes, and `presence` sends the heartbeats.
+//! [`run_node`] builds the stages, each from those above it:
+//!
+//! | stage | what it has |
+//! |---|---|
+//! | [`Ports`] | the bound sockets, so a port conflict fails before any store opens; the running admin server; the [`Supervisor`] |
+//! | [`Disk`] | the Raft log and the node's own files |
+//! | [`Peers`] | the connections to other nodes, the cached catalog, the coordinator and the front |
+//! | [`Status`] | status, readiness and metrics |
+//! | [`Serving`] | the gRPC services |
+//! | [`Replicas`] | what the replicas share |
+//!
+//! [`Node::start`] then hands the node's background tasks, its *duties*, to the supervisor, and opens the replicas.
+//!
+//! # Shutdown
+//!
+//! 1. After a stop request, [`Node::drain`] transfers leadership and finishes the admitted requests. After a
+//!    [failure](Node::failure), the node skips this step.
+//! 2. [`Node::close`] tells the duties to stop, stops and flushes the replicas, and joins the duties. It does not wait
+//!    for the replicas' own duties. A node that restarts because its stores have moved skips this step.
+//! 3. Dropping the node closes the log and unlocks the data directory.
 //!
 //! # Invariants
 //!
-//! - Startup binds the ports first, so a port conflict fails before any store opens.
 //! - Clients, the ports' tasks and all duties that use the cluster's features start once `upgrade` opens the version gate.
 //! - A replica receives messages only once it may participate in its group.
-//! - Shutdown transfers leadership, finishes admitted requests, stops the replicas and closes the log, in that order.
+//! - Every step of a shutdown that waits for a task, a peer or a client has a timeout.
 
 mod audit;
 mod build;
@@ -49,60 +66,52 @@ mod saved_keyspaces;
 mod scrub;
 mod serve;
 mod sleep;
+mod stages;
 mod stall;
 mod strays;
+mod supervisor;
 mod tables;
 mod timestamps;
 mod upgrade;
 mod version_floor;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use audit::Exporter;
 pub use build::version as build_version;
-use catalog::CatalogCaches;
 use directories::DirectoryMonitor;
-use drain::Node;
 use drover_config::Config;
-use drover_coordinator::oracle::OracleClient;
-use drover_coordinator::{Coordinator, Dispatcher, GroupDirectory, Replica, RouteCache};
-use drover_datadir::disk::DiskWatch;
-use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{DataDir, Role, StartRecord};
-use drover_front::{Front, FrontParts, WatchLimits};
-use drover_raftgroup::SharedTimestamps;
+use drover_front::Ingress;
+use drover_front::metrics::Metrics;
 use drover_raftlog::{LogOptions, NodeLog};
-use drover_seams::files::Anchor;
 use drover_seams::{blocking, is_simulated};
-use drover_transport::{PeerPool, Stamps};
 pub use environment::{Environment, OpenLog};
-use error::fail;
 pub use error::{NodeError, Resume};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use health::report_health;
 pub(crate) use health::set_health;
 use log_monitor::LogMonitor;
-use member::Member;
-use options::{coordinator_options, millis, peer_options, seeds};
-use peers::{OraclePeers, PeerService};
+use options::{millis, seeds, watch_limits};
 pub(crate) use ports::Ports;
+use ports::Started;
+use presence::Announcement;
 pub use presence::CAPABILITIES;
-use replacement::ReplacementReadiness;
 use replicas::{ReplicaParts, Replicas, TimeParts};
-use reversion::Reversion;
+use scrub::Scrubber;
+use stages::{Disk, Peers, Process, Serving, Status};
 use stall::StallMonitor;
-use timestamps::NodeTimestamps;
-use tokio_util::sync::CancellationToken;
+use supervisor::{GRACE, Supervisor};
 use version_floor::VersionFloor;
 
+use crate::admin::Api;
 use crate::lifecycle::{Ended, Shutdown};
-use crate::planner::PlannerDriver;
+use crate::listen::Incoming;
+use crate::services::{self, lineage_check};
 pub use crate::status::NodeView;
 pub use crate::status::clock::{NodeClock, SystemClock, shift_clock};
-use crate::status::topology::{self, TopologyCache};
-use crate::status::{Nodes, VersionGate};
+use crate::status::{resources, topology};
 use crate::tls::NodeTls;
 
 /// The outcome of a requested shutdown.
@@ -134,347 +143,326 @@ pub fn run_in(
 ) -> BoxFuture<'static, Result<Stopped, NodeError>> {
     async move {
         let ports = Ports::open(&config, NodeTls::new(&config, data.root()).map_err(NodeError::Failed)?).await?;
-        run_node(config, data, None, ports, false, shutdown, environment).await
+        run_node(Launch { config, data, record: None, raise_version: false, environment }, ports, shutdown).await
     }
     .boxed()
 }
 
-/// Runs a node on open ports. It has a `record` if its configuration was completed from one. With `raise_version`,
-/// it lifts a freeze at a cluster version that it cannot serve.
-pub(crate) async fn run_node(
-    config: Config,
-    data: DataDir,
-    record: Option<StartRecord>,
-    mut ports: Ports,
-    raise_version: bool,
-    shutdown: Shutdown,
-    environment: Environment,
-) -> Result<Stopped, NodeError> {
-    let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
-    let started = Instant::now();
-    let version = build::version().map_err(NodeError::Failed)?;
-    let following =
-        Arc::clone(&ports.tls).follow_changes(config.node.id, data.root().into(), Arc::clone(&ports.ingress));
-    spawn_until(&ports.stop, following);
-    let process = duplicate::identify(&data);
-    let addresses = data.known_nodes();
-    if !addresses.is_empty() && addresses.iter().all(|address| address != config.advertised_grpc().as_str()) {
-        duplicate::refuse(&process, ports.tls.dialer(), &seeds(&config, &data)).await.map_err(NodeError::Refused)?;
-    }
-    // Open the log first, so that replica records always imply that a log exists.
-    let Some((log, found)) = rejoin::open_log(&config, &data, open_log, &mut ports, &shutdown).await? else {
-        ports.stop.cancel();
-        return Ok(Stopped::Drained);
-    };
-    let Ports { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop } = ports;
-
-    let watch = DiskWatch::start(data.root().to_owned(), config.disk.reserve_bytes.0, config.disk.check_interval)
-        .map_err(NodeError::io("cannot measure the free space of the data directory"))?;
-    let reversion = Reversion::default();
-    let data = Arc::new(data);
-    let exporter = config.log.audit_file.clone().map(|path| Exporter::open(path, Arc::clone(&data))).transpose()?;
-    // Not earlier: a refused directory must stay unchanged, and a later start must not inherit an unusable address or file.
-    if let Some(last) = StartRecord::replace(data.root(), record.as_ref(), &config)? {
-        last.omitted(&config).iter().for_each(|warning| tracing::warn!("{warning}"));
-    }
-    let log = Arc::new(log);
-    let records = Arc::new(data.replicas(replicas::founding(&config), found)?);
-    let directory = Arc::new(GroupDirectory::default());
-    for group in &config.bootstrap.groups {
-        directory.set_members(group.id, group.replicas.clone());
-    }
-    // Register the replicas before serving, so that a starting replica is not reported as nonexistent.
-    for group in records.here().into_keys() {
-        directory.set(group, Replica::Starting);
-    }
-    let dialer = tls.dialer().clone();
-    let stamps = Stamps::open(&data.raftlog(), process.process).map_err(NodeError::io("cannot read raftlog/STAMPS"))?;
-    let stores = Anchor::open(&data.stores()).map_err(NodeError::io("cannot open the directory of the stores"))?;
-    let stores = Arc::new(stores);
-    let log_directory =
-        std::fs::File::open(data.raftlog()).map_err(NodeError::io("cannot open the directory of the Raft log"))?;
-    // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
-    log.check_directory().map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
-    data.check_ownership()?;
-    let outdated =
-        forks::Outdated::load(data.root(), &directory).map_err(NodeError::io("cannot read the OUTDATED file"))?;
-    let tolerance = outdated.clone();
-    let stamps = stamps.tolerating(move |evidence| tolerance.stays(evidence));
-    let known_peers = identities::open(&data.peers())?.with_stamps(stamps);
-    let peers = PeerPool::new(peer_options(&config, &data, version), known_peers, dialer.clone());
-    for node in &config.bootstrap.nodes {
-        peers.set_address(node.id, node.grpc.as_str());
-        // The catalog takes precedence, but the local copy may predate an address change of all nodes.
-        peers.add_fallback_address(node.id, node.grpc.as_str());
-    }
-    let keep = Duration::from_millis(peers.options().tuning.snapshot_keep_ms);
-    leftovers::expire(&data.snapshots(), keep, stop.clone());
-    let routes = RouteCache::unknown();
-    let configured = config.bootstrap.nodes.iter().map(|node| node.id).filter(|node| *node != config.node.id).collect();
-    let topology = TopologyCache::new(Arc::clone(&directory), Arc::clone(&peers), configured);
-    let cluster = config.cluster.id;
-    let replica_is_current = Arc::default();
-    let caches = CatalogCaches { cluster, routes: Arc::clone(&routes), topology, replica_is_current, dialer };
-    let clock = NodeClock::new(millis(config.oracle.max_clock_step), Arc::clone(&wall));
-    let service = PeerService::new(
-        Arc::clone(ingress.budget()),
-        Arc::clone(&peers),
-        Arc::clone(&directory),
-        Arc::clone(&routes),
-        watch.subscribe(),
-        data.snapshots(),
-        Arc::clone(&clock),
-    );
-    let network = OraclePeers { node: config.node.id, directory: Arc::clone(&directory), peers: Arc::clone(&peers) };
-    let oracle = OracleClient::spawn(Arc::new(network));
-    let dispatcher = Dispatcher::new(config.node.id, Arc::clone(&directory), Arc::clone(&peers), Arc::clone(&routes));
-    let timestamps: SharedTimestamps =
-        NodeTimestamps::new(Arc::clone(&oracle), Arc::clone(&routes), Arc::clone(&clock));
-    let coordinator = Coordinator::new(Arc::new(dispatcher), Arc::clone(&timestamps), coordinator_options(&config));
-    let parking = Arc::clone(&metrics);
-    coordinator.parking().observe(Arc::new(move |event| parking.parking.record(event)));
-    let front = Front::new(FrontParts {
-        coordinator: Arc::new(coordinator),
-        metrics: Arc::clone(&metrics),
-        max_requests: usize::try_from(config.limits.max_requests).unwrap_or(usize::MAX),
-        default_deadline: config.limits.default_deadline,
-        max_commit: config.txn.max_deadline,
-        disk: watch.subscribe(),
-    });
-    let member = Member::new(&data, record, Arc::clone(&front));
-    if member.role() == Some(Role::Unconfirmed) {
-        spawn_until(&stop, Arc::clone(&member).watch(Arc::clone(&peers), caches.topology.subscribe()));
-    }
-    let (stalled, disk_stalled) = tokio::sync::watch::channel(false);
-    let monitor = StallMonitor {
-        log: Arc::clone(&log),
-        stores: data.stores(),
-        directory: Arc::clone(&directory),
-        timeout: config.disk.stall_timeout,
-        stalled,
-    };
-    spawn_until(&stop, monitor.run());
-    drover_front::pause::detect().map_err(NodeError::io("cannot start a thread"))?;
-    let watches = WatchLimits::new(
-        config.watch.max_watchers,
-        config.watch.buffer_bytes.0,
-        config.watch.stall_timeout,
-        config.storage.gc_retention,
-    );
-    ingress.start(&front, stop.clone());
-    let gate = VersionGate::default();
-    let view = NodeView {
-        authority: Arc::clone(ingress.authority()),
-        node: config.node.id,
-        grpc_address: config.advertised_grpc().as_str().to_owned(),
-        admin_address: config.advertised_admin().as_str().to_owned(),
-        zone: config.node.zone.as_ref().map(|zone| zone.as_str().to_owned()).unwrap_or_default(),
-        started,
-        directory: Arc::clone(&directory),
-        records: Arc::clone(&records),
-        topology: Arc::clone(&caches.topology),
-        disk: watch.subscribe(),
-        disk_stalled,
-        disk_reserve_bytes: config.disk.reserve_bytes.0,
-        raftlog_max_bytes: config.storage.raftlog_max_bytes.0,
-        front: Arc::clone(&front),
-        gate: gate.clone(),
-        clock,
-        tls: Arc::clone(&tls),
-    };
-    let (known, registered) = tokio::sync::watch::channel(false);
-    let readiness_view = presence::AfterRegistration(view.clone(), data.created().then(|| registered.clone()));
-    let readiness_view = ReplacementReadiness::new(readiness_view, view.clone());
-    spawn_until(&stop, readiness_view.clone().follow());
-    readiness.set(readiness_view.clone());
-    observe(&view);
-    serve::export(&view, &log, &peers);
-    let announcement = presence::Announcement {
-        view: view.clone(),
-        store: data.store_id(),
-        process,
-        version,
-        cluster: config.cluster.id,
-        seeds: seeds(&config, &data),
-        recovered: data.was_recovered(),
-        ports: ports::capabilities(&config, tls.dialer().is_tls()),
-    };
-    let announced =
-        stop.clone().run_until_cancelled_owned(presence::announce(announcement, known).map(NodeError::Refused));
-    let configured = config.bootstrap.nodes.iter().map(|node| (node.id, node.grpc.as_str().to_owned()));
-    let nodes = Nodes::new(config.cluster.id, view, configured);
-    let events = Arc::clone(ingress.events());
-    let exporting = exporter.map(|exporter| tokio::spawn(exporter.run(Arc::clone(&nodes), events, stop.clone())));
-    let untrusted = Untrusted::open(data.root()).map_err(NodeError::io("cannot list the untrusted replicas"))?;
-    let untrusted = Arc::new(untrusted);
-    nodes.repairs.follow(&peers, &untrusted, config.disk.max_rebuilds);
-    forks::serve(&peers, &nodes, &log);
-    let replica_limit = crate::status::resources::sizing::replica_limit(&config);
-    let measuring = crate::status::resources::monitor(Arc::clone(&nodes), config.statistics.window, replica_limit);
-    spawn_until(&stop, measuring);
-    let listeners = optional.iter().map(|port| port.listener.clone()).collect();
-    let leaving = CancellationToken::new();
-    ports::report::start(&config, &data, &nodes, &readiness, leaving.clone());
-    let planner = PlannerDriver::new(Arc::clone(&nodes), config.job_options(), config.migrator_options().jobs_at_once);
-    if admin.is_some() {
-        api.start(&config, &planner, &peers, stop.clone());
-    }
-    let (server, health) = serve::start(
-        &config,
-        grpc,
-        Arc::clone(&planner),
-        Arc::clone(&service),
-        Arc::clone(&member),
-        &ingress,
-        stop.clone(),
-    )?;
-
-    spawn_until(&stop, gate.clone().then(sleep::start(&config, Arc::clone(&directory), Arc::clone(&peers))));
-    let interval = config.storage.scrub_interval;
-    let coordinator = Arc::clone(front.coordinator());
-    spawn_until(&stop, gate.clone().then(comparison::run(interval, coordinator, Arc::clone(&wall))));
-    let allowed = identities::may_stamp(registered.clone(), gate.clone());
-    let exposed = reversion.clone();
-    let distrust = move |why: String| exposed.give_up_outdated_log(&why);
-    let stamping = tokio::spawn(Arc::clone(&peers).exchange_stamps(allowed, distrust, stop.clone()));
-    let directories = DirectoryMonitor {
-        data: Arc::clone(&data),
-        stores: Arc::clone(&stores),
-        nodes: Arc::clone(&nodes),
-        reversion: reversion.clone(),
-    };
-    let log_monitor = Arc::new(LogMonitor {
-        log: Arc::clone(&log),
-        data: Arc::clone(&data),
-        held: log_directory,
-        nodes: Arc::clone(&nodes),
-        reversion: reversion.clone(),
-        suspect: Default::default(),
-    });
-    // A simulation must not depend on the host's disk, and its log has no files.
-    if !is_simulated() {
-        spawn_until(&stop, Arc::new(directories).run());
-        spawn_until(&stop, Arc::clone(&log_monitor).run());
-    }
-    let version_floor = VersionFloor::new(version);
-    let parts = ReplicaParts {
-        version_floor: version_floor.clone(),
-        data: Arc::clone(&data),
-        stores: Arc::clone(&stores),
-        records,
-        untrusted,
-        nodes: Arc::clone(&nodes),
-        log: Arc::clone(&log),
-        service: Arc::clone(&service),
-        directory,
-        peers,
-        coordinator: Arc::clone(front.coordinator()),
-        caches: caches.clone(),
-        registered,
-        planner,
-        reversion: reversion.clone(),
-        outdated: outdated.clone(),
-        time: TimeParts { oracle, timestamps, wall, clock_lead },
-        stores_in_step,
-        sole_founder: member.role().is_some_and(|role| role != Role::Joiner),
-    };
-    let replaced = parts.peers.replaced();
-    let pool = Arc::clone(&parts.peers);
-    let replicas = Arc::new(Replicas::new(&config, seeds(&config, &data), parts)?);
-    spawn_until(&stop, version_floor.follow(Arc::clone(front.coordinator()), replicas.on_cluster_version()));
-    let opening = {
-        let config = config.clone();
-        let nodes = Arc::clone(&nodes);
-        let peers = Arc::clone(&pool);
-        let ingress = Arc::clone(&ingress);
-        let replicas = Arc::clone(&replicas);
-        async move {
-            upgrade::wait(nodes.view(), raise_version).await?;
-            replicas.persist_spans();
-            ingress.open(Arc::clone(&nodes.view().front), watches);
-            optional.into_iter().for_each(|port| (port.on_join)(&config, &nodes, &peers));
-            nodes.view().gate.open();
-            Ok::<_, NodeError>(())
-        }
-    };
-    // A node that has begun to stop opens no port.
-    let opening = stop.clone().run_until_cancelled_owned(leaving.clone().run_until_cancelled_owned(opening));
-    let opening = tokio::spawn(opening.map(|ended| ended.flatten().and_then(Result::err)));
-    let me = config.advertised_grpc().as_str().to_owned();
-    spawn_until(&stop, saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&data)));
-    tokio::spawn(topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&data), stop.clone()));
-    let coordinator = Arc::clone(front.coordinator());
-    let newest = caches.topology.subscribe();
-    spawn_until(&stop, identities::learn(coordinator, Arc::clone(&pool), newest));
-    let following = catalog::follow_nodes(me, seeds(&config, &data), caches, Arc::clone(front.coordinator()));
-    let local = Arc::clone(&replicas);
-    spawn_until(&stop, async move {
-        following.await;
-        local.drop_cached_catalog().await;
-    });
-    spawn_until(&stop, crate::services::lineage_check::follow(Arc::clone(&front), config.cluster.id));
-    ports::report::save(&config, &data);
-    let retiring = outdated.retire(Arc::clone(&data), Arc::clone(&nodes), Arc::clone(&replicas), reversion.clone());
-    spawn_until(&stop, retiring);
-    replicas.start(&stop).await;
-    tokio::spawn(Arc::clone(&replicas).reconcile_loop(stop.clone()));
-    let sweeping = locks::sweep_loop(Arc::clone(front.coordinator()), config.txn.lock_ttl, stop.clone());
-    spawn_until(&stop, gate.clone().then(sweeping));
-    let following =
-        feeds::run(Arc::clone(&front), crate::services::feeds::max_lag(&config), config.storage.gc_retention);
-    spawn_until(&stop, gate.clone().then(following));
-    spawn_until(&stop, gate.then(quotas::run(Arc::clone(&front), Arc::clone(&pool))));
-    let scrubber = scrub::Scrubber {
-        interval_ms: millis(config.storage.scrub_interval),
-        view: nodes.view().clone(),
-        data: Arc::clone(&data),
-        log: Arc::clone(&log),
-        log_monitor,
-        member: Arc::clone(&member),
-        metrics: Arc::clone(&metrics),
-        progress: Default::default(),
-    };
-    spawn_until(&stop, Arc::new(scrubber).run());
-    spawn_until(&stop, full_disk::run(Arc::clone(&replicas), Arc::clone(&nodes), Arc::clone(&log), watch.subscribe()));
-    tokio::spawn(report_health(health.clone(), readiness_view, leaving.clone()));
-    let node = Node { front, nodes, service, replicas: Arc::clone(&replicas), peers: pool, health, leaving, listeners };
-    let failure = fail(server, &log, tokio::spawn(announced), opening, replaced, reversion, &data, &node.peers);
-    let ended = shutdown.run(node.drain().boxed(), failure).await;
-
-    // Flushing or closing a store writes and deletes files by name, and those would now be another directory's.
-    let leaves_stores = matches!(&ended, Ended::Failed(error) if error.wants_restart()) && stores.check().is_err();
-    if !leaves_stores {
-        stop.cancel();
-    }
-    let closing = async {
-        replicas.stop().await;
-        // Its last write must end while the directory is locked.
-        let _ = stamping.await;
-        if let Some(exporting) = exporting {
-            let _ = tokio::time::timeout(audit::LAST_WRITE_TIMEOUT, exporting).await;
-        }
-        if let Some(admin) = admin
-            && let Ok(Err(error)) = admin.await
-        {
-            tracing::warn!(%error, "the admin server did not end cleanly");
-        }
-    };
-    let closed = !leaves_stores && tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_ok();
-    match ended {
-        Ended::Failed(error) if error.wants_restart() => {
-            // The next program would inherit the descriptors, and keep the space of the old log in use.
-            blocking::here(|| log.close_files());
-            Err(error)
-        }
-        Ended::Failed(error) => Err(error),
-        Ended::Drained if closed => Ok(Stopped::Drained),
-        Ended::Drained | Ended::TimedOut | Ended::Forced => Ok(Stopped::CutOff),
-    }
+/// What a node starts from.
+pub(crate) struct Launch {
+    pub config: Config,
+    pub data: DataDir,
+    /// The record from which the configuration was completed, if any.
+    pub record: Option<StartRecord>,
+    /// Whether to lift a freeze at a cluster version that this node cannot serve.
+    pub raise_version: bool,
+    pub environment: Environment,
 }
 
-/// Runs `task` in the background until `stop`.
-fn spawn_until(stop: &CancellationToken, task: impl Future<Output: Send> + Send + 'static) {
-    tokio::spawn(stop.clone().run_until_cancelled_owned(task));
+/// An assembled node. Its stages are dropped in the reverse order of their construction.
+struct Node {
+    config: Config,
+    process: Process,
+    supervisor: Supervisor,
+    replicas: Arc<Replicas>,
+    serving: Serving,
+    status: Status,
+    peers: Peers,
+    disk: Disk,
+}
+
+/// Runs a node on open ports, until shutdown or a fatal error.
+pub(crate) async fn run_node(launch: Launch, mut ports: Ports, shutdown: Shutdown) -> Result<Stopped, NodeError> {
+    let Launch { config, data, record, raise_version, environment } = launch;
+    let Environment { wall, clock_lead, open_log, stores_in_step, observe } = environment;
+    let process = Process::new(&data, wall)?;
+    let supervisor = ports.supervisor.clone();
+    let ingress = Arc::clone(&ports.ingress);
+    supervisor
+        .spawn("certificates", Arc::clone(&ports.tls).follow_changes(config.node.id, data.root().into(), ingress));
+
+    let Some((log, found)) = Disk::open_log(&config, &data, &process, open_log, &mut ports, &shutdown).await? else {
+        supervisor.stop();
+        return Ok(Stopped::Drained);
+    };
+    let (disk, known_peers) = Disk::open(&config, data, record.as_ref(), &process, log, found)?;
+    let peers = Peers::new(&config, &process, &ports, &disk, known_peers);
+    let status = Status::new(&config, &process, &ports, &disk, &peers);
+    let serving = Serving::new(&config, record, &ports, &disk, &peers, &status)?;
+    observe(status.nodes.view());
+    let parts = ReplicaParts {
+        supervisor: supervisor.clone(),
+        version_floor: VersionFloor::new(process.version),
+        data: Arc::clone(&disk.data),
+        stores: Arc::clone(&disk.stores),
+        records: Arc::clone(&disk.records),
+        untrusted: Arc::clone(&disk.untrusted),
+        nodes: Arc::clone(&status.nodes),
+        log: Arc::clone(&disk.log),
+        service: Arc::clone(&peers.service),
+        directory: Arc::clone(&disk.directory),
+        peers: Arc::clone(&peers.pool),
+        coordinator: peers.coordinator(),
+        caches: peers.caches.clone(),
+        registered: status.registered.subscribe(),
+        planner: Arc::clone(&serving.planner),
+        reversion: disk.reversion.clone(),
+        outdated: disk.outdated.clone(),
+        time: TimeParts {
+            oracle: Arc::clone(&peers.oracle),
+            timestamps: Arc::clone(&peers.timestamps),
+            wall: Arc::clone(&process.wall),
+            clock_lead,
+        },
+        stores_in_step,
+        sole_founder: serving.member.role().is_some_and(|role| role != Role::Joiner),
+    };
+    let replicas = Arc::new(Replicas::new(&config, seeds(&config, &disk.data), parts)?);
+
+    let node = Node { config, process, supervisor, replicas, serving, status, peers, disk };
+    node.start(ports, raise_version).await?;
+    let ended = shutdown.run(node.drain().boxed(), node.failure()).await;
+    node.close(ended).await
+}
+
+impl Node {
+    /// Starts every duty, and opens the replicas.
+    async fn start(&self, ports: Ports, raise_version: bool) -> Result<(), NodeError> {
+        let Ports { grpc, optional, api, ingress, metrics, .. } = ports;
+        self.start_reporting(&ingress)?;
+        self.start_servers(grpc, api, &ingress);
+        self.start_group_duties();
+        let log_monitor = self.start_disk_checks();
+        self.start_version_gate(ingress, optional, raise_version);
+        self.start_following_catalog();
+        ports::report::save(&self.config, &self.disk.data);
+        self.start_replicas().await;
+        self.start_maintenance(log_monitor, metrics);
+        self.start_announcing();
+        Ok(())
+    }
+
+    /// The duties that feed the node's status, readiness and audit file.
+    fn start_reporting(&self, ingress: &Ingress) -> Result<(), NodeError> {
+        let Self { config, supervisor, serving, status, peers, disk, .. } = self;
+        if serving.member.role() == Some(Role::Unconfirmed) {
+            let topology = peers.caches.topology.subscribe();
+            supervisor.spawn("founder's role", Arc::clone(&serving.member).watch(Arc::clone(&peers.pool), topology));
+        }
+        let stalls = StallMonitor {
+            log: Arc::clone(&disk.log),
+            stores: disk.data.stores(),
+            directory: Arc::clone(&disk.directory),
+            timeout: config.disk.stall_timeout,
+            stalled: status.stalled.clone(),
+        };
+        supervisor.spawn("disk stalls", stalls.run());
+        drover_front::pause::detect().map_err(NodeError::io("cannot start a thread"))?;
+        supervisor.spawn("replacement readiness", status.readiness.clone().follow());
+        if let Some(exporter) = disk.audit.clone() {
+            let events = Arc::clone(ingress.events());
+            let exporting = exporter.run(Arc::clone(&status.nodes), events, supervisor.stop_token());
+            supervisor.spawn_graceful_within("audit file", audit::LAST_WRITE_TIMEOUT, exporting);
+        }
+        let replica_limit = resources::sizing::replica_limit(config);
+        let measuring = resources::monitor(Arc::clone(&status.nodes), config.statistics.window, replica_limit);
+        supervisor.spawn("resource usage", measuring);
+        Ok(())
+    }
+
+    /// From here on, the node answers its peers and operators. Clients wait for the version gate.
+    fn start_servers(&self, incoming: Incoming, api: Arc<Api>, ingress: &Ingress) {
+        let Self { config, supervisor, serving, peers, disk, .. } = self;
+        // The leftovers must be listed before a snapshot can arrive.
+        let keep = Duration::from_millis(peers.pool.options().tuning.snapshot_keep_ms);
+        supervisor.spawn("partial snapshots", leftovers::expire(&disk.data.snapshots(), keep));
+        ingress.start(&peers.front, supervisor.stop_token());
+        if !is_simulated() {
+            supervisor.spawn("admin API", api.start(config, &serving.planner, &peers.pool));
+        }
+        let accepting = Arc::clone(&serving.grpc).serve(incoming, supervisor.stop_token());
+        supervisor.spawn_fallible("gRPC server", async move {
+            accepting.await;
+            Err(NodeError::Failed("the gRPC server exited unexpectedly".to_owned()))
+        });
+    }
+
+    /// The duties that this node performs for all the groups that it leads.
+    fn start_group_duties(&self) {
+        let Self { config, process, supervisor, status, peers, disk, .. } = self;
+        let sleeping = sleep::start(config, Arc::clone(&disk.directory), Arc::clone(&peers.pool));
+        supervisor.spawn("idle groups", status.gate().then(sleeping));
+        let comparing = comparison::run(config.storage.scrub_interval, peers.coordinator(), Arc::clone(&process.wall));
+        supervisor.spawn("replica comparison", status.gate().then(comparing));
+    }
+
+    /// The duties that detect a disk that was restored, moved or damaged.
+    fn start_disk_checks(&self) -> Arc<LogMonitor> {
+        let Self { supervisor, status, peers, disk, .. } = self;
+        let allowed = identities::may_stamp(status.registered.subscribe(), status.gate());
+        let reversion = disk.reversion.clone();
+        let distrust = move |why: String| reversion.give_up_outdated_log(&why);
+        // Its last write must end while the directory is locked.
+        let stamping = Arc::clone(&peers.pool).exchange_stamps(allowed, distrust, supervisor.stop_token());
+        supervisor.spawn_graceful("stamps", stamping);
+        let directories = DirectoryMonitor {
+            data: Arc::clone(&disk.data),
+            stores: Arc::clone(&disk.stores),
+            nodes: Arc::clone(&status.nodes),
+            reversion: disk.reversion.clone(),
+        };
+        let log_monitor = Arc::new(LogMonitor {
+            log: Arc::clone(&disk.log),
+            data: Arc::clone(&disk.data),
+            held: Arc::clone(&disk.log_directory),
+            nodes: Arc::clone(&status.nodes),
+            reversion: disk.reversion.clone(),
+            suspect: Default::default(),
+        });
+        // A simulation must not depend on the host's disk, and its log has no files.
+        if !is_simulated() {
+            supervisor.spawn("directory monitor", Arc::new(directories).run());
+            supervisor.spawn("log monitor", Arc::clone(&log_monitor).run());
+        }
+        log_monitor
+    }
+
+    /// Follows the cluster version, and admits clients on all ports once it has reached the baseline.
+    fn start_version_gate(&self, ingress: Arc<Ingress>, optional: Vec<Started>, raise_version: bool) {
+        let Self { supervisor, status, peers, .. } = self;
+        supervisor.spawn("cluster version", self.replicas.follow_cluster_version());
+        let config = self.config.clone();
+        let nodes = Arc::clone(&status.nodes);
+        let pool = Arc::clone(&peers.pool);
+        let replicas = Arc::clone(&self.replicas);
+        let opening = async move {
+            upgrade::wait(nodes.view(), raise_version).await?;
+            replicas.persist_spans();
+            ingress.open(Arc::clone(&nodes.view().front), watch_limits(&config));
+            optional.into_iter().for_each(|port| (port.on_join)(&config, &nodes, &pool));
+            nodes.view().gate.open();
+            Ok::<_, NodeError>(())
+        };
+        // A node that has begun to stop opens no port.
+        let opening = status.leaving.clone().run_until_cancelled_owned(opening);
+        supervisor.spawn_fallible("version gate", opening.map(|opened| opened.unwrap_or(Ok(()))));
+    }
+
+    /// The duties that keep the node's copies of the catalog current, in memory and on disk.
+    fn start_following_catalog(&self) {
+        let Self { config, supervisor, peers, disk, .. } = self;
+        let caches = &peers.caches;
+        let saving = saved_keyspaces::persist(Arc::clone(&caches.routes), Arc::clone(&disk.data));
+        supervisor.spawn("saved keyspaces", saving);
+        let saving = topology::persist_addresses(caches.topology.subscribe(), Arc::clone(&disk.data));
+        supervisor.spawn("saved addresses", saving);
+        let learning = identities::learn(peers.coordinator(), Arc::clone(&peers.pool), caches.topology.subscribe());
+        supervisor.spawn("peer identities", learning);
+        let me = config.advertised_grpc().as_str().to_owned();
+        let following = catalog::follow_nodes(me, seeds(config, &disk.data), caches.clone(), peers.coordinator());
+        let replicas = Arc::clone(&self.replicas);
+        supervisor.spawn("catalog caches", async move {
+            following.await;
+            replicas.drop_cached_catalog().await;
+        });
+        supervisor.spawn("lineage", lineage_check::follow(Arc::clone(&peers.front), config.cluster.id));
+    }
+
+    /// Opens the recorded replicas, and from then on adds and removes replicas as the catalog says. Each replica has
+    /// duties of its own, which `replicas/run.rs` lists.
+    async fn start_replicas(&self) {
+        let Self { supervisor, replicas, status, disk, .. } = self;
+        let data = Arc::clone(&disk.data);
+        let nodes = Arc::clone(&status.nodes);
+        let retiring = disk.outdated.clone().retire(data, nodes, Arc::clone(replicas), disk.reversion.clone());
+        supervisor.spawn("outdated node", retiring);
+        supervisor.spawn("absent nodes", Arc::clone(replicas).follow_absences());
+        replicas.open_all().await;
+        supervisor.spawn("replaced replicas", Arc::clone(replicas).delete_replaced());
+        supervisor.spawn("unknown groups", Arc::clone(replicas).stop_unknown_groups());
+        supervisor.spawn("unreachable leaders", Arc::clone(replicas).yield_if_unreachable());
+        supervisor.spawn("shorter lease", Arc::clone(replicas).save_shorter_lease());
+        supervisor.spawn_graceful_within("replica reconciliation", GRACE, Arc::clone(replicas).reconcile_loop());
+    }
+
+    /// The periodic work on the replicas' data.
+    fn start_maintenance(&self, log_monitor: Arc<LogMonitor>, metrics: Arc<Metrics>) {
+        let Self { config, supervisor, replicas, serving, status, peers, disk, .. } = self;
+        let sweeping = locks::sweep_loop(peers.coordinator(), config.txn.lock_ttl);
+        supervisor.spawn("abandoned locks", status.gate().then(sweeping));
+        let max_lag = services::feeds::max_lag(config);
+        let following = feeds::run(Arc::clone(&peers.front), max_lag, config.storage.gc_retention);
+        supervisor.spawn("feeds", status.gate().then(following));
+        supervisor.spawn("quotas", status.gate().then(quotas::run(Arc::clone(&peers.front), Arc::clone(&peers.pool))));
+        let scrubber = Scrubber {
+            interval_ms: millis(config.storage.scrub_interval),
+            view: status.nodes.view().clone(),
+            data: Arc::clone(&disk.data),
+            log: Arc::clone(&disk.log),
+            log_monitor,
+            member: Arc::clone(&serving.member),
+            metrics,
+            progress: Default::default(),
+        };
+        supervisor.spawn("scrubber", Arc::new(scrubber).run());
+        let nodes = Arc::clone(&status.nodes);
+        let reclaiming = full_disk::run(Arc::clone(replicas), nodes, Arc::clone(&disk.log), disk.space.subscribe());
+        supervisor.spawn("full disk", reclaiming);
+    }
+
+    /// Reports the node's health to load balancers, and its presence to the catalog.
+    fn start_announcing(&self) {
+        let Self { config, process, supervisor, serving, status, disk, .. } = self;
+        let reporting = report_health(serving.health.clone(), status.readiness.clone(), status.leaving.clone());
+        supervisor.spawn("gRPC health", reporting);
+        let view = status.nodes.view();
+        let announcement = Announcement {
+            view: view.clone(),
+            store: disk.data.store_id(),
+            process: process.identity.clone(),
+            version: process.version,
+            cluster: config.cluster.id,
+            seeds: seeds(config, &disk.data),
+            recovered: disk.data.was_recovered(),
+            ports: ports::capabilities(config, view.tls.dialer().is_tls()),
+        };
+        let announcing = presence::announce(announcement, status.registered.clone());
+        supervisor.spawn_fallible("heartbeats", announcing.map(|refusal| Err(NodeError::Refused(refusal))));
+    }
+
+    /// Completes when the node cannot go on.
+    async fn failure(&self) -> NodeError {
+        tokio::select! {
+            error = self.supervisor.failure() => error,
+            error = error::log_failure(&self.disk.log) => error,
+            error = error::replaced(&self.peers.pool) => error,
+            error = self.disk.reversion.failure(&self.disk.data, &self.peers.pool) => error,
+        }
+    }
+
+    /// Stops the duties and the replicas, and returns the outcome of the run.
+    async fn close(&self, ended: Ended<NodeError>) -> Result<Stopped, NodeError> {
+        let restarts = matches!(&ended, Ended::Failed(error) if error.wants_restart());
+        // Flushing or closing a store writes and deletes files by name, and those would now be another directory's.
+        let leaves_stores = restarts && self.disk.stores.check().is_err();
+        let closing = async {
+            self.supervisor.stop();
+            self.replicas.stop().await;
+            for duty in self.supervisor.join_within_grace().await {
+                tracing::debug!(duty, "the node stops without waiting for a task");
+            }
+        };
+        let closed = !leaves_stores && tokio::time::timeout(CLOSE_TIMEOUT, closing).await.is_ok();
+        if restarts {
+            // The next program would inherit the descriptors, and keep the space of the old log in use.
+            blocking::here(|| self.disk.log.close_files());
+        }
+        match ended {
+            Ended::Failed(error) => Err(error),
+            Ended::Drained if closed => Ok(Stopped::Drained),
+            Ended::Drained | Ended::TimedOut | Ended::Forced => Ok(Stopped::CutOff),
+        }
+    }
 }
 
 /// Runs blocking work on a thread of its own. It never returns if the process is ending.

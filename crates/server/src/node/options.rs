@@ -6,6 +6,7 @@ use drover_catalog::Version;
 use drover_config::Config;
 use drover_coordinator::{CoordinatorOptions, ParkingLimits};
 use drover_datadir::DataDir;
+use drover_front::WatchLimits;
 use drover_transport::{LeaseTerms, PeerOptions, Tuning};
 
 pub(super) fn peer_options(config: &Config, data: &DataDir, version: Version) -> PeerOptions {
@@ -55,6 +56,11 @@ pub(super) fn coordinator_options(config: &Config) -> CoordinatorOptions {
         },
         ..CoordinatorOptions::default()
     }
+}
+
+pub(super) fn watch_limits(config: &Config) -> WatchLimits {
+    let watch = &config.watch;
+    WatchLimits::new(watch.max_watchers, watch.buffer_bytes.0, watch.stall_timeout, config.storage.gc_retention)
 }
 
 /// Candidate peer addresses: those in the configuration and those last saved in the data directory.

@@ -1,4 +1,4 @@
-//! Starts the node's gRPC server and registers its metric samplers.
+//! Builds the node's gRPC server and registers its metric samplers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,8 +28,6 @@ use drover_wire::proto::v1::reservations_server::ReservationsServer;
 use drover_wire::proto::v1::transactions_server::TransactionsServer;
 use drover_wire::proto::v1::txn_server::TxnServer;
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::server::HealthReporter;
 
@@ -39,7 +37,6 @@ use super::strays::Strays;
 use super::{NodeError, NodeView};
 use crate::grpc::GrpcServer;
 use crate::lifecycle::dropped_log_lines;
-use crate::listen::Incoming;
 use crate::planner::PlannerDriver;
 use crate::services::activity::ActivityService;
 use crate::services::auth::AuthService;
@@ -55,19 +52,17 @@ use crate::services::transactions::TransactionsService;
 use crate::services::{ClusterService, CompatService, DistributionService, KvService, TxnService};
 use crate::status::{export_replica, leads_majority};
 
-/// Spawns the gRPC server, which runs until `stop`.
+/// Builds the gRPC server, and the handle that updates its health service.
 ///
 /// # Errors
 /// If the reflection service cannot be built.
-pub fn start(
+pub fn server(
     config: &Config,
-    incoming: Incoming,
     planner: Arc<PlannerDriver>,
     peer_service: Arc<PeerService>,
     member: Arc<Member>,
     ingress: &Arc<Ingress>,
-    stop: CancellationToken,
-) -> Result<(JoinHandle<()>, HealthReporter), NodeError> {
+) -> Result<(Arc<GrpcServer>, HealthReporter), NodeError> {
     let peers = Arc::clone(&peer_service.peers);
     let nodes = Arc::clone(&planner.nodes);
     let diagnostics = DiagnosticsService::server(config, &nodes);
@@ -121,7 +116,7 @@ pub fn start(
         .add_service(reflection)
         .add_service(reflection_alpha);
     let server = GrpcServer::new(config, &peers.options().tuning, routes, front, ingress, tls);
-    Ok((tokio::spawn(server.serve(incoming, stop)), health))
+    Ok((server, health))
 }
 
 /// Registers samplers that copy each component's statistics into the metrics before a scrape.

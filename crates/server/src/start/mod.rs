@@ -39,7 +39,7 @@ use futures::future::BoxFuture;
 use waiting::{Outcome, Waiting};
 
 use crate::lifecycle::Shutdown;
-use crate::node::{self, Environment, NodeError, Ports, Resume, Stopped};
+use crate::node::{self, Environment, Launch, NodeError, Ports, Resume, Stopped};
 pub use crate::status::resources::sizing::machine;
 use crate::tls::NodeTls;
 
@@ -100,7 +100,9 @@ async fn with_ids(mut config: Config, options: StartOptions, shutdown: Shutdown)
     log_start(&config, &data);
     let tls = NodeTls::new(&config, data.root()).map_err(NodeError::Failed)?;
     let ports = Ports::open(&config, tls).await?;
-    Ok(node::run_node(config, data, None, ports, options.raise_version, shutdown, Environment::machine()).await?)
+    let environment = Environment::machine();
+    let launch = Launch { config, data, record: None, raise_version: options.raise_version, environment };
+    Ok(node::run_node(launch, ports, shutdown).await?)
 }
 
 async fn without_ids(
@@ -136,7 +138,7 @@ async fn without_ids(
         Err(empty) => tokio::select! {
             biased;
             () = shutdown.requested() => {
-                ports.stop.cancel();
+                ports.supervisor.stop();
                 return Ok(Stopped::Drained);
             }
             claimed = claim(&config, empty, options, &mut ports) => claimed.map(|(data, record)| (data, Some(record)))?,
@@ -148,7 +150,9 @@ async fn without_ids(
         set_initial_layout(&mut config);
     }
     log_start(&config, &data);
-    Ok(node::run_node(config, data, record, ports, options.raise_version, shutdown, Environment::machine()).await?)
+    let environment = Environment::machine();
+    let launch = Launch { config, data, record, raise_version: options.raise_version, environment };
+    Ok(node::run_node(launch, ports, shutdown).await?)
 }
 
 /// Completes a configuration from the directory's record, and checks the result. Writes nothing.

@@ -10,7 +10,6 @@ use drover_seams::blocking;
 use drover_transport::PeerPool;
 use drover_types::NodeId;
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 /// The newest topology that this node has received. Its revision only increases. Each update also refreshes the peer
 /// addresses and the group directory.
@@ -85,12 +84,8 @@ impl TopologyCache {
     }
 }
 
-/// Saves the node addresses whenever they change, until `stop`. All configured peers may be gone by the next start.
-pub async fn persist_addresses(
-    mut newest: watch::Receiver<Arc<Topology>>,
-    data: Arc<DataDir>,
-    stop: CancellationToken,
-) {
+/// Saves the node addresses whenever they change. All configured peers may be gone by the next start.
+pub async fn persist_addresses(mut newest: watch::Receiver<Arc<Topology>>, data: Arc<DataDir>) {
     let mut saved = data.known_nodes();
     loop {
         let known = Arc::clone(&newest.borrow_and_update());
@@ -104,9 +99,8 @@ pub async fn persist_addresses(
                 Err(error) => tracing::warn!(%error, "cannot save the node addresses"),
             }
         }
-        tokio::select! {
-            () = stop.cancelled() => return,
-            changed = newest.changed() => if changed.is_err() { return },
+        if newest.changed().await.is_err() {
+            return;
         }
     }
 }

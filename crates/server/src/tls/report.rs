@@ -7,7 +7,6 @@ use drover_config::TlsStage;
 use drover_front::metrics::{Metrics, follow_total};
 use drover_tls::Summary;
 use drover_wire::proto::v1;
-use tokio_util::sync::CancellationToken;
 
 use super::NodeTls;
 
@@ -74,8 +73,8 @@ impl NodeTls {
         warnings
     }
 
-    /// Exports the metrics, and logs each new warning until `stop`.
-    pub(crate) fn report(self: &Arc<Self>, metrics: &Metrics, stop: CancellationToken) {
+    /// Exports the metrics. The returned task logs each new warning.
+    pub(crate) fn report(self: &Arc<Self>, metrics: &Metrics) -> impl Future<Output = ()> + use<> {
         let tls = Arc::clone(self);
         metrics.on_scrape(move |metrics| {
             follow_total(&metrics.tls.refusals, tls.acceptor.refusals());
@@ -85,14 +84,14 @@ impl NodeTls {
         });
         let tls = Arc::clone(self);
         let mut logged = Vec::new();
-        tokio::spawn(stop.run_until_cancelled_owned(async move {
+        async move {
             loop {
                 let warnings = tls.warnings();
                 warnings.iter().filter(|one| !logged.contains(*one)).for_each(|warning| tracing::warn!("{warning}"));
                 logged = warnings;
                 tokio::time::sleep(LOG_INTERVAL).await;
             }
-        }));
+        }
     }
 }
 

@@ -14,9 +14,8 @@ use drover_front::{Authority, Ingress};
 use drover_kit::socket::{Bound, Listener};
 use drover_seams::is_simulated;
 use drover_transport::PeerPool;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 
+use super::supervisor::Supervisor;
 use crate::admin::{AdminServer, Api, ReadinessSlot};
 use crate::connections::ConnectionLimits;
 use crate::listen::{Incoming, ListenError, listen, listen_for_nodes};
@@ -49,24 +48,23 @@ impl From<Listener> for Started {
     }
 }
 
-/// The bound gRPC port, and the running servers of the others.
+/// The bound gRPC port, and the running servers of the others. A simulated node has no admin server.
 pub(crate) struct Ports {
     pub grpc: Incoming,
-    /// A simulated node has no admin server.
-    pub admin: Option<JoinHandle<std::io::Result<()>>>,
     pub optional: Vec<Started>,
     pub api: Arc<Api>,
     pub ingress: Arc<Ingress>,
     pub metrics: Arc<Metrics>,
     pub readiness: Arc<ReadinessSlot>,
     pub tls: Arc<NodeTls>,
-    /// Stops the running servers.
-    pub stop: CancellationToken,
+    /// Stops the running servers, and later the whole node.
+    pub supervisor: Supervisor,
 }
 
 impl Ports {
     pub async fn open(config: &Config, tls: Arc<NodeTls>) -> Result<Self, ListenError> {
-        let stop = CancellationToken::new();
+        let supervisor = Supervisor::default();
+        let stop = supervisor.stop_token();
         let metrics = Arc::new(Metrics::new());
         let authority = Authority::new(config.enforces_authentication());
         if let Some(certificates) = &tls.certificates {
@@ -100,14 +98,17 @@ impl Ports {
                 Bound { socket, port, keyspaces: keyspaces.collect(), acceptor, metrics, stop: stop.clone() },
             ));
         }
-        tls.report(&metrics, stop.clone());
+        supervisor.spawn("certificate warnings", tls.report(&metrics));
         let readiness = Arc::new(ReadinessSlot::new());
-        let admin = admin.map(|admin| {
-            let readiness = Arc::clone(&readiness);
-            let metrics = Arc::clone(&metrics);
-            tokio::spawn(admin.serve(readiness, metrics, stop.clone().cancelled_owned()))
-        });
-        Ok(Self { grpc, admin, optional, api, ingress, metrics, readiness, tls, stop })
+        if let Some(admin) = admin {
+            let serving = admin.serve(Arc::clone(&readiness), Arc::clone(&metrics), stop.cancelled_owned());
+            supervisor.spawn_graceful("admin server", async move {
+                if let Err(error) = serving.await {
+                    tracing::warn!(%error, "the admin server did not end cleanly");
+                }
+            });
+        }
+        Ok(Self { grpc, optional, api, ingress, metrics, readiness, tls, supervisor })
     }
 }
 

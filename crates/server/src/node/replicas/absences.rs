@@ -21,7 +21,7 @@ const SPARE_DIVISOR: u64 = 8;
 
 impl Replicas {
     /// Runs until it is dropped.
-    pub(super) async fn follow_absences(self: Arc<Self>) {
+    pub async fn follow_absences(self: Arc<Self>) {
         let mut away_since = BTreeMap::<NodeId, Instant>::new();
         let mut policy = Policy::default();
         loop {

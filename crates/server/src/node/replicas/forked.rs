@@ -58,7 +58,7 @@ impl Replicas {
     }
 
     /// Stops the replicas of groups that only a lost timeline has created. A node that knew of them has restarted since.
-    pub(super) async fn stop_unknown_groups(self: Arc<Self>) {
+    pub async fn stop_unknown_groups(self: Arc<Self>) {
         let records = self.parts.records.here();
         let mut registered = self.parts.registered.clone();
         // A leader that has applied this node's registration has applied all that the node knew before it started.

@@ -43,8 +43,6 @@ use drover_seams::files::Anchor;
 use drover_transport::PeerPool;
 use drover_types::{GroupId, NodeId, WallClock};
 use parking_lot::Mutex;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
 pub use transfer::Successors;
 
 use super::catalog::CatalogCaches;
@@ -52,6 +50,7 @@ use super::endpoint::RpcTracker;
 use super::forks::{ForkCheck, Outdated};
 use super::peers::PeerService;
 use super::reversion::Reversion;
+use super::supervisor::Supervisor;
 use super::{NodeError, VersionFloor, catalog, millis};
 use crate::planner::PlannerDriver;
 use crate::status::resources::sizing;
@@ -59,6 +58,8 @@ use crate::status::{Faults, Nodes};
 
 /// The components that replicas share with the rest of the node.
 pub struct ReplicaParts {
+    /// The node's supervisor. Each open replica has a child of it.
+    pub supervisor: Supervisor,
     pub data: Arc<DataDir>,
     /// The directory of the stores, as it was when the node started.
     pub stores: Arc<Anchor>,
@@ -107,11 +108,10 @@ pub struct TimeParts {
 
 /// The handles needed to stop an open replica.
 struct Opened {
-    stop: CancellationToken,
+    duties: Supervisor,
     rpcs: RpcTracker,
     /// Weak, because it would keep the store of a stopped replica open.
     forks: Weak<ForkCheck>,
-    tasks: JoinHandle<()>,
 }
 
 /// The replicas of a node.
@@ -197,18 +197,16 @@ impl Replicas {
         self.env.persist_spans();
     }
 
-    /// Returns a function that lets the leaders log what a cluster version allows.
-    pub(super) fn on_cluster_version(&self) -> impl Fn(Version) + use<> {
+    /// Follows the cluster version, so that the leaders log what it allows.
+    pub(super) fn follow_cluster_version(&self) -> impl Future<Output = ()> + use<> {
         let known = self.version.clone();
-        move |version| {
-            known.send_replace(version);
-        }
+        let publish = move |version| _ = known.send_replace(version);
+        self.parts.version_floor.clone().follow(Arc::clone(&self.parts.coordinator), publish)
     }
 
-    /// Starts all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as
+    /// Opens all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as
     /// stopped and does not affect the others.
-    pub async fn start(self: &Arc<Self>, stop: &CancellationToken) {
-        super::spawn_until(stop, Arc::clone(self).follow_absences());
+    pub async fn open_all(self: &Arc<Self>) {
         let opened = self.parts.records.all().into_iter().map(|(group, record)| async move {
             match record.state {
                 RecordState::Removing => {
@@ -217,24 +215,22 @@ impl Replicas {
                     }
                 }
                 // `open` logs a failure and reports it in the node's status.
-                RecordState::Founding | RecordState::Held => drop(self.open(group, record, stop).await),
+                RecordState::Founding | RecordState::Held => drop(self.open(group, record).await),
                 RecordState::Gone => {}
             }
         });
         futures::future::join_all(opened).await;
-        super::spawn_until(stop, Arc::clone(self).delete_replaced());
-        super::spawn_until(stop, Arc::clone(self).stop_unknown_groups());
-        super::spawn_until(stop, Arc::clone(self).yield_if_unreachable());
-        let data = Arc::clone(&self.parts.data);
-        let options = self.options.clone();
-        if options.promised_ms > options.election_max_ms {
-            tokio::spawn(async move {
-                // After this wait, all leases granted under the previous, longer timeout have expired.
-                tokio::time::sleep(options.silence_after_restart()).await;
-                if let Err(error) = blocking::here(|| data.save_promise(options.election_max_ms)) {
-                    tracing::warn!(%error, "cannot save the shorter lease; the next start will wait longer than necessary");
-                }
-            });
+    }
+
+    /// Records the configured lease once all leases that were granted under a previous, longer one have expired.
+    pub async fn save_shorter_lease(self: Arc<Self>) {
+        let options = &self.options;
+        if options.promised_ms <= options.election_max_ms {
+            return;
+        }
+        tokio::time::sleep(options.silence_after_restart()).await;
+        if let Err(error) = blocking::here(|| self.parts.data.save_promise(options.election_max_ms)) {
+            tracing::warn!(%error, "cannot save the shorter lease; the next start will wait longer than necessary");
         }
     }
 

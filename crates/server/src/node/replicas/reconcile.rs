@@ -15,7 +15,6 @@ use drover_guards::{Place, crash_point};
 use drover_seams::blocking;
 use drover_types::advice::REPLACE_REPLICA;
 use drover_types::{GroupId, ReplicaId};
-use tokio_util::sync::CancellationToken;
 
 use super::Replicas;
 
@@ -27,13 +26,14 @@ const CLOSE_POLL: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Replicas {
-    /// Adds and removes local replicas as the catalog changes, until `stop`.
-    pub async fn reconcile_loop(self: Arc<Self>, stop: CancellationToken) {
+    /// Adds and removes local replicas as the catalog changes, until the node stops.
+    pub async fn reconcile_loop(self: Arc<Self>) {
+        let stop = self.parts.supervisor.stop_token();
         let mut topology = self.parts.caches.topology.subscribe();
         let mut faults = self.faults().subscribe();
         loop {
             let seen = Arc::clone(&topology.borrow_and_update());
-            let done = self.reconcile(&seen, &stop).await & self.reopen(&stop).await;
+            let done = self.reconcile(&seen).await & self.reopen().await;
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = topology.changed() => if changed.is_err() { return },
@@ -44,7 +44,7 @@ impl Replicas {
     }
 
     /// Reconciles the local replicas with `topology`. Returns false if another pass is needed.
-    async fn reconcile(self: &Arc<Self>, topology: &Topology, stop: &CancellationToken) -> bool {
+    async fn reconcile(self: &Arc<Self>, topology: &Topology) -> bool {
         let holding = |(group, record): (GroupId, ReplicaRecord)| match record.state {
             RecordState::Gone => (group, Holding::Gone(record.id)),
             RecordState::Founding | RecordState::Held | RecordState::Removing => (group, Holding::Held(record.id)),
@@ -69,13 +69,13 @@ impl Replicas {
         let mut needed = self.unable_to_commit(topology, &removed).await;
         needed.extend(removed.into_iter().zip(compared).filter(|(_, may_delete)| !may_delete).map(|(group, _)| group));
         steps.retain(|step| destroyed(step).is_none_or(|group| !needed.contains(&group)));
-        let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step, stop))).await;
+        let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step))).await;
         self.report_stopped(topology);
         needed.is_empty() && results.into_iter().all(|done| done)
     }
 
     /// Opens the replicas again whose reopening is due. Returns false while any is still to come.
-    async fn reopen(self: &Arc<Self>, stop: &CancellationToken) -> bool {
+    async fn reopen(self: &Arc<Self>) -> bool {
         let faults = self.faults().subscribe().borrow().clone();
         let disk = *self.disk.borrow();
         // Do not wait for the whole reserve: consumers may need the replica to free it.
@@ -84,12 +84,12 @@ impl Replicas {
             fault.reopen_at.is_some_and(|at| at <= Instant::now())
                 && (has_space || fault.severity != Some(Severity::NoSpace))
         });
-        futures::future::join_all(due.map(|(group, fault)| self.reopen_one(*group, fault.replica, stop))).await;
+        futures::future::join_all(due.map(|(group, fault)| self.reopen_one(*group, fault.replica))).await;
         faults.values().all(|fault| fault.reopen_at.is_none())
     }
 
     /// Leaves the reopening due if the store has not closed yet.
-    async fn reopen_one(self: &Arc<Self>, group: GroupId, id: ReplicaId, stop: &CancellationToken) {
+    async fn reopen_one(self: &Arc<Self>, group: GroupId, id: ReplicaId) {
         let record = self.parts.records.here().remove(&group);
         let Some(record) = record.filter(|record| record.id == id && record.state != RecordState::Removing) else {
             return self.faults().remove(group);
@@ -98,27 +98,27 @@ impl Replicas {
         if blocking::here(|| self.parts.stores.check()).is_err() {
             return;
         }
-        let closed = self.close(group).await;
+        self.close(group).await;
         if self.parts.directory.replica(group).is_none() {
             self.parts.directory.set(group, Replica::Starting);
         }
-        if closed.is_ok() && self.wait_closed(group).await.is_ok() {
+        if self.wait_closed(group).await.is_ok() {
             self.faults().begin_reopening(group, id);
             // `open` logs a failure and reports it in the node's status.
-            if self.open(group, record, stop).await.is_ok() {
+            if self.open(group, record).await.is_ok() {
                 tracing::info!(%group, "opened the stopped replica again");
             }
         }
     }
 
     /// Runs one step. Returns false if the group needs another pass.
-    async fn run_step(self: &Arc<Self>, step: HostingStep, stop: &CancellationToken) -> bool {
+    async fn run_step(self: &Arc<Self>, step: HostingStep) -> bool {
         match step {
             // Only the registered data directory may found a group: a wiped one cannot know that it already did.
             HostingStep::Found { .. } if !*self.parts.registered.borrow() => false,
             HostingStep::Open { group, replica } | HostingStep::Found { group, replica } => {
                 tracing::info!(%group, %replica, "adding a local replica");
-                let opened = self.add(group, replica, stop).await;
+                let opened = self.add(group, replica).await;
                 opened.inspect_err(|why| tracing::error!(%group, %why, "cannot add the replica; will retry")).is_ok()
             }
             HostingStep::Destroy { group, replica } => {
@@ -162,7 +162,7 @@ impl Replicas {
     }
 
     /// Creates and opens an empty replica.
-    async fn add(self: &Arc<Self>, group: GroupId, id: ReplicaId, stop: &CancellationToken) -> Result<(), String> {
+    async fn add(self: &Arc<Self>, group: GroupId, id: ReplicaId) -> Result<(), String> {
         let before = self.parts.records.all().get(&group).copied();
         // Data without a record never participated in a group, so deleting it is safe.
         self.clear(group).await?;
@@ -170,7 +170,7 @@ impl Replicas {
         let record = ReplicaRecord { id, state: RecordState::Held };
         blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;
         crash_point(Place::ReplicaAddRecorded);
-        if let Err(why) = self.open(group, record, stop).await {
+        if let Err(why) = self.open(group, record).await {
             // The replica never participated, so restore the previous record and let a retry start from scratch.
             return Err(match blocking::here(|| self.parts.records.put(group, before)) {
                 Ok(()) => why,
@@ -193,7 +193,7 @@ impl Replicas {
         let record = ReplicaRecord { id, state: RecordState::Removing };
         blocking::here(|| self.parts.records.set(group, record)).map_err(|error| error.to_string())?;
         crash_point(Place::ReplicaRemoveRecorded);
-        self.close(group).await?;
+        self.close(group).await;
         self.parts.directory.remove(group);
         self.faults().remove(group);
         self.clear(group).await?;
@@ -203,7 +203,7 @@ impl Replicas {
     }
 
     /// Stops a replica if it is running, and waits for its tasks.
-    async fn close(&self, group: GroupId) -> Result<(), String> {
+    async fn close(&self, group: GroupId) {
         self.parts.service.withdraw(group);
         if group == GroupId::DEFAULT {
             self.parts.service.set_oracle(None);
@@ -211,19 +211,16 @@ impl Replicas {
         }
         let opened = self.opened.lock().remove(&group);
         if let Some(opened) = &opened {
-            opened.stop.cancel();
+            opened.duties.stop();
             opened.rpcs.drain().await;
         }
         if let Some(running) = self.parts.directory.running(group) {
             self.parts.directory.remove(group);
             running.shutdown().await;
         }
-        if let Some(opened) = opened
-            && opened.tasks.await.is_err()
-        {
-            return Err("its background tasks failed".to_owned());
+        if let Some(opened) = opened {
+            opened.duties.join().await;
         }
-        Ok(())
     }
 
     pub(super) async fn wait_closed(&self, group: GroupId) -> Result<(), String> {

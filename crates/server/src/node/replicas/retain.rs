@@ -45,7 +45,7 @@ impl Replicas {
     }
 
     /// Deletes the stores and logs that were set aside, once their replicas are replaced. Runs until it is dropped.
-    pub(super) async fn delete_replaced(self: Arc<Self>) {
+    pub async fn delete_replaced(self: Arc<Self>) {
         // Only a start sets a log aside.
         let mut has_old_logs = true;
         loop {
@@ -81,7 +81,7 @@ impl Replicas {
         if guards::on(Guard::FilesOutlastRebuild) {
             kept.retain(|&(group, replica)| {
                 let may_wait = untrusted.get(group, replica).is_some_and(|mark| mark.is_recent());
-                !rows.iter().any(|row| needs_files(row, group, (self.node, replica), may_wait))
+                !rows.iter().any(|row| needs_files(row, group, self.node, replica, may_wait))
             });
             let groups: Vec<GroupId> = kept.iter().map(|(group, _)| *group).collect();
             let unable = self.unable_to_commit(&self.parts.caches.topology.current(), &groups).await;
@@ -101,7 +101,7 @@ impl Replicas {
 /// Whether a catalog row shows that the replica `old` is not replaced yet. A new replica becomes active only after it
 /// has verified its snapshot. With `may_wait`, a group of fewer than three replicas also keeps the files, because an
 /// operator may still add a replacement.
-fn needs_files(row: &CatalogRow, group: GroupId, (node, old): (NodeId, ReplicaId), may_wait: bool) -> bool {
+fn needs_files(row: &CatalogRow, group: GroupId, node: NodeId, old: ReplicaId, may_wait: bool) -> bool {
     match row {
         CatalogRow::Placement(id, placement) => *id == group && placement.replacement.is_some(),
         CatalogRow::Group(found) if found.id == group => {

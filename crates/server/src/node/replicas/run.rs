@@ -27,33 +27,29 @@ use super::{Opened, Replicas, check};
 use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::forks::{ForkCheck, mark_leaderships};
 use crate::node::membership::CatalogPlan;
+use crate::node::supervisor::Supervisor;
 use crate::node::{aside, catalog, gc_floor, kept_history};
 use crate::status::VersionGate;
 
 impl Replicas {
-    pub(super) async fn open(
-        self: &Arc<Self>,
-        group: GroupId,
-        record: ReplicaRecord,
-        stop: &CancellationToken,
-    ) -> Result<(), String> {
+    pub(super) async fn open(self: &Arc<Self>, group: GroupId, record: ReplicaRecord) -> Result<(), String> {
         // A replica that is tried again counts as stopped until it opens.
         let before = self.parts.directory.replica(group);
         if !matches!(before, Some(Replica::Stopped(_))) {
             self.parts.directory.set(group, Replica::Starting);
         }
-        let stop = stop.child_token();
+        let duties = self.parts.supervisor.child();
         match self.try_open(group, record.id).await {
             Ok(running) => {
                 self.parts.directory.set(group, Replica::Starting);
-                let rpcs = RpcTracker::new(stop.clone());
+                let rpcs = RpcTracker::new(duties.stop_token());
                 let log = Arc::clone(&self.parts.log);
                 let peers = Arc::clone(&self.parts.peers);
                 let check = Arc::new(ForkCheck::new(Arc::clone(&running), log, peers, Arc::clone(&self.parts.nodes)));
                 let forks = Arc::downgrade(&check);
-                let tasks =
-                    tokio::spawn(Arc::clone(self).run_replica(running, check, record, stop.clone(), rpcs.clone()));
-                self.opened.lock().insert(group, Opened { stop, rpcs, forks, tasks });
+                let lifecycle = Arc::clone(self).run_replica(running, check, record, duties.clone(), rpcs.clone());
+                duties.spawn_graceful("replica", lifecycle);
+                self.opened.lock().insert(group, Opened { duties, rpcs, forks });
                 Ok(())
             }
             Err(why) => {
@@ -133,21 +129,23 @@ impl Replicas {
         })
     }
 
-    /// Runs a replica and its background tasks until `stop` or a failure.
+    /// Runs a replica and starts its duties. Returns once they are told to stop, which a failure of the replica does too.
     async fn run_replica(
         self: Arc<Self>,
         group: Arc<Group>,
         forks: Arc<ForkCheck>,
         record: ReplicaRecord,
-        stop: CancellationToken,
+        duties: Supervisor,
         rpcs: RpcTracker,
     ) {
         let id = group.id();
-        let mut tasks = tokio::task::JoinSet::new();
-        let gate = self.parts.nodes.view().gate.clone();
+        let stop = duties.stop_token();
         if id == GroupId::DEFAULT {
             let caches = self.parts.caches.clone();
-            tasks.spawn(catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()));
+            duties.spawn_graceful(
+                "catalog replica",
+                catalog::follow_replica(Arc::clone(&group), self.node, caches, stop.clone()),
+            );
         }
         let coordinator = Arc::clone(&self.parts.coordinator);
         let timestamps = Arc::clone(&self.parts.time.timestamps);
@@ -155,8 +153,6 @@ impl Replicas {
         group.run().await;
         if stop.is_cancelled() {
             group.shutdown().await;
-            drop((group, forks));
-            while tasks.join_next().await.is_some() {}
             return;
         }
         let endpoint = GuardedRaft::new(
@@ -171,47 +167,9 @@ impl Replicas {
         self.parts.service.deliver(id, record.id, Arc::new(endpoint));
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));
         if id == GroupId::DEFAULT {
-            let wall = Arc::clone(&self.parts.time.wall);
-            let others = Arc::clone(&self.parts.nodes);
-            let oracle = Oracle::new(Arc::clone(&group), wall, Some(others), self.oracle.clone());
-            self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
-            self.parts.time.oracle.attach(&oracle);
-            tasks.spawn(oracle.run(stop.clone()));
-            let cluster = Cluster::new(ClusterParts {
-                node: self.node,
-                coordinator: Arc::clone(&self.parts.coordinator),
-                peers: Arc::clone(&self.parts.peers),
-                here: Arc::clone(&self.parts.service) as Arc<dyn NodeService>,
-            });
-            let migrator = Migrator::new(cluster, self.migrator.clone());
-            tasks.spawn(once_open(gate.clone(), stop.clone(), migrator.run(Arc::clone(&group), stop.clone())));
-            let planning = Arc::clone(&self.parts.planner).run(Arc::clone(&group), stop.clone());
-            tasks.spawn(once_open(gate.clone(), stop.clone(), planning));
-            let first_floor = gc_floor::initialize(Arc::clone(&group), Arc::clone(&self.parts.coordinator));
-            tasks.spawn(stop.clone().run_until_cancelled_owned(first_floor).map(drop));
-            if let Some(creation) = &self.creation {
-                tasks.spawn(catalog::create(Arc::clone(&group), creation.clone(), stop.clone()));
-            }
+            self.start_catalog_duties(&group, &duties);
         }
-        if let Some(voters) = self.founders.get(&id)
-            && record.state == RecordState::Founding
-            && voters.keys().next() == Some(&self.node.0)
-            && !group.has_raft_state()
-        {
-            tasks.spawn(Arc::clone(&self).found(Arc::clone(&group), record.id, voters.clone(), stop.clone()));
-        } else if record.state == RecordState::Held && !group.has_raft_state() {
-            tasks.spawn(Arc::clone(&self).found_if_asked(Arc::clone(&group), record.id, stop.clone()));
-        }
-        let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
-        let floor = gc_floor::source(Arc::clone(&self.parts.coordinator), gate, &self.options);
-        tasks.spawn(Arc::clone(&group).perform_duties(grants, floor, stop.clone()));
-        let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
-        let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
-        tasks.spawn(Arc::clone(&group).follow_plan(plan, stop.clone()));
-        let marking = mark_leaderships(Arc::clone(&group), Arc::clone(&self.parts.peers), self.version.subscribe());
-        tasks.spawn(stop.clone().run_until_cancelled_owned(marking).map(drop));
-        let containing = Arc::clone(&self).contain_damage(Arc::clone(&group), record.id);
-        tasks.spawn(stop.clone().run_until_cancelled_owned(containing).map(drop));
+        self.start_duties(&group, record, &duties);
         tokio::select! {
             biased;
             evidence = forks.forked() => {
@@ -220,8 +178,59 @@ impl Replicas {
             }
             () = self.watch(&group, record.id, &stop) => {}
         }
-        drop((group, forks));
-        while tasks.join_next().await.is_some() {}
+    }
+
+    /// The duties that only a replica of the default group has.
+    fn start_catalog_duties(&self, group: &Arc<Group>, duties: &Supervisor) {
+        let stop = duties.stop_token();
+        let gate = self.parts.nodes.view().gate.clone();
+        let wall = Arc::clone(&self.parts.time.wall);
+        let others = Arc::clone(&self.parts.nodes);
+        let oracle = Oracle::new(Arc::clone(group), wall, Some(others), self.oracle.clone());
+        self.parts.service.set_oracle(Some(Arc::clone(&oracle)));
+        self.parts.time.oracle.attach(&oracle);
+        duties.spawn_graceful("oracle", oracle.run(stop.clone()));
+        let cluster = Cluster::new(ClusterParts {
+            node: self.node,
+            coordinator: Arc::clone(&self.parts.coordinator),
+            peers: Arc::clone(&self.parts.peers),
+            here: Arc::clone(&self.parts.service) as Arc<dyn NodeService>,
+        });
+        let migrating = Migrator::new(cluster, self.migrator.clone()).run(Arc::clone(group), stop.clone());
+        duties.spawn_graceful("migrator", once_open(gate.clone(), stop.clone(), migrating));
+        let planning = Arc::clone(&self.parts.planner).run(Arc::clone(group), stop.clone());
+        duties.spawn_graceful("planner", once_open(gate, stop.clone(), planning));
+        duties.spawn("first GC floor", gc_floor::initialize(Arc::clone(group), Arc::clone(&self.parts.coordinator)));
+        if let Some(creation) = &self.creation {
+            duties.spawn_graceful("catalog creation", catalog::create(Arc::clone(group), creation.clone(), stop));
+        }
+    }
+
+    /// The duties of every replica.
+    fn start_duties(self: &Arc<Self>, group: &Arc<Group>, record: ReplicaRecord, duties: &Supervisor) {
+        let id = group.id();
+        let stop = duties.stop_token();
+        if let Some(voters) = self.founders.get(&id)
+            && record.state == RecordState::Founding
+            && voters.keys().next() == Some(&self.node.0)
+            && !group.has_raft_state()
+        {
+            let founding = Arc::clone(self).found(Arc::clone(group), record.id, voters.clone(), stop.clone());
+            duties.spawn_graceful("founding", founding);
+        } else if record.state == RecordState::Held && !group.has_raft_state() {
+            let founding = Arc::clone(self).found_if_asked(Arc::clone(group), record.id, stop.clone());
+            duties.spawn_graceful("founding", founding);
+        }
+        let grants = catalog::founding_grants(id, Arc::clone(&self.parts.coordinator));
+        let gate = self.parts.nodes.view().gate.clone();
+        let floor = gc_floor::source(Arc::clone(&self.parts.coordinator), gate, &self.options);
+        duties.spawn_graceful("group upkeep", Arc::clone(group).perform_duties(grants, floor, stop.clone()));
+        let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
+        let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
+        duties.spawn_graceful("membership", Arc::clone(group).follow_plan(plan, stop));
+        let marking = mark_leaderships(Arc::clone(group), Arc::clone(&self.parts.peers), self.version.subscribe());
+        duties.spawn("leadership marks", marking);
+        duties.spawn("damage containment", Arc::clone(self).contain_damage(Arc::clone(group), record.id));
     }
 
     /// Stops this replica, and no other, if Raft exits after a log or apply failure, or if its rows may be wrong.

@@ -21,7 +21,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Replicas {
     /// Runs until it is dropped.
-    pub(super) async fn yield_if_unreachable(self: Arc<Self>) {
+    pub async fn yield_if_unreachable(self: Arc<Self>) {
         let peers = &self.parts.peers;
         let mut before = BTreeSet::new();
         loop {
