@@ -3,10 +3,8 @@
 use drover_types::{ClusterId, Error, HistoryId, Interval, Timestamp};
 use drover_wire::proto::v1::{self, GetNodeStatusRequest, TxnBeginRequest};
 use drover_wire::{Ancestor, ClusterHistory, decode_cluster_history, encode_ancestors, encode_key_range};
-use tonic::{Code, Response, Status};
 
 use crate::drive::malformed;
-use crate::node::Node;
 use crate::{Class, Client};
 
 impl Client {
@@ -26,7 +24,9 @@ impl Client {
     /// # Errors
     /// Always definite.
     pub async fn history(&self) -> Result<ClusterHistory, Error> {
-        let call = self.read_any_node(|node, timeout_ms| async move { history_of(&node, timeout_ms).await });
+        let call = self.read_any_node(|node, timeout_ms| async move {
+            node.history().get_history(v1::GetHistoryRequest { timeout_ms }).await
+        });
         decode_cluster_history(call.await?).map_err(|_| malformed(Class::Read, "an invalid history"))
     }
 
@@ -44,7 +44,7 @@ impl Client {
     /// Returns the secret that hides the bounds of encrypted backups. It is internal to backups.
     ///
     /// # Errors
-    /// Always definite. `FAILED_PRECONDITION` below cluster version 0.8.
+    /// Always definite.
     #[doc(hidden)]
     pub async fn backup_secret(&self) -> Result<bytes::Bytes, Error> {
         let call = self.read_any_node(|node, timeout_ms| async move {
@@ -57,7 +57,7 @@ impl Client {
     /// to restores and promotions.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` below cluster version 0.8. Unknown if a response was lost; the call is safe to repeat.
+    /// Unknown if a response was lost; the call is safe to repeat.
     #[doc(hidden)]
     pub async fn record_descent(
         &self,
@@ -90,16 +90,5 @@ impl Client {
         let now = Timestamp::from_raw(call.await?.start_ts);
         this.inner.set_cluster_time(now);
         Ok(now)
-    }
-}
-
-/// Asks one node for its cluster's history. A node of release 0.7 has only a cluster id.
-pub(crate) async fn history_of(node: &Node, timeout_ms: u32) -> Result<Response<v1::ClusterHistory>, Status> {
-    match node.history().get_history(v1::GetHistoryRequest { timeout_ms }).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            let response = node.cluster().get_node_status(GetNodeStatusRequest::default()).await?;
-            Ok(response.map(|status| v1::ClusterHistory { cluster_id: status.cluster_id, ..Default::default() }))
-        }
-        response => response,
     }
 }

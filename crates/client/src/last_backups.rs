@@ -22,7 +22,7 @@ pub struct LastBackup {
     pub age: Duration,
     /// The time between backups, if a schedule takes them.
     pub period: Option<Duration>,
-    /// Whether it covers only one keyspace or range. Unknown below cluster version 0.8.
+    /// Whether it covers only one keyspace or range. Unknown if it was recorded below cluster version 0.8.
     pub is_partial: Option<bool>,
 }
 

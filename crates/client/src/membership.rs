@@ -197,7 +197,7 @@ impl Client {
         if action.expects(state.outcome()) { Ok(state) } else { Err(unexpected_outcome(state.outcome)) }
     }
 
-    /// Returns the cluster version. Only nodes before release 0.8 record an audit event. It is internal to backups.
+    /// Returns the cluster version, without an audit event. It is internal to backups.
     ///
     /// # Errors
     /// Unknown if a response was lost; the call is safe to repeat.

@@ -12,8 +12,7 @@ impl Client {
     /// and only reads at a given timestamp work. Unlike `drover standby stop-writes`, this takes no backup.
     ///
     /// # Errors
-    /// `FAILED_PRECONDITION` on a standby, and below cluster version 0.8. Unknown if earlier writes may still commit; the
-    /// call is safe to repeat.
+    /// `FAILED_PRECONDITION` on a standby. Unknown if earlier writes may still commit; the call is safe to repeat.
     pub async fn set_writes_stopped(&self, stopped: bool, actor: &str) -> Result<(), Error> {
         let call = self.change_as(actor, |node, request_id, actor, timeout_ms| async move {
             node.keyspaces().set_writes(v1::SetWritesRequest { stopped, request_id, actor, timeout_ms }).await

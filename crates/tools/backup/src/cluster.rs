@@ -87,7 +87,7 @@ pub enum ServedChange {
 pub trait Cluster: Send + Sync {
     async fn id(&self) -> Result<String>;
     async fn history(&self) -> Result<ClusterHistory>;
-    /// A random value that belongs to the lineage. Fails below cluster version 0.8.
+    /// A random value that belongs to the lineage.
     async fn backup_secret(&self) -> Result<Bytes>;
     /// A new timestamp.
     async fn now(&self) -> Result<Timestamp>;
@@ -160,11 +160,7 @@ impl Connection {
         // The mode starts the planner, which should see the other values by then.
         changes.sort_by_key(|(name, _)| *name == "mode");
         for (name, value) in changes {
-            match retry!(self.client.set_balance_policy(name, value, &self.actor)) {
-                // Below version 0.8 a cluster derives nothing, so it keeps its own value.
-                Err(error) if value == "auto" && error.reason == Reason::FailedPrecondition => {}
-                result => drop(result?),
-            }
+            retry!(self.client.set_balance_policy(name, value, &self.actor))?;
         }
         Ok(())
     }
@@ -364,7 +360,7 @@ impl Cluster for Connection {
 
     async fn settings(&self) -> Result<Settings> {
         let policy = retry!(self.client.balance_policy())?;
-        // An empty `leader_zones` is left out, because a cluster below version 0.7 would refuse it.
+        // An empty `leader_zones` is not set, and a restore keeps the target's own.
         let set = policy.settings.into_iter().filter(|setting| !setting.value.is_empty());
         let balance = set.map(|setting| (setting.name, setting.value)).collect();
         let adopt = retry!(self.client.keyspaces(false))?.adopt;

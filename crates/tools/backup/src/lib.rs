@@ -28,7 +28,7 @@
 //! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
 //! - A restore never deletes a key. Neither it nor a revert overwrites a write that was made after it began.
 //! - Only a restore needs an identity. Recipients come from the caller, never from the repository.
-//! - From cluster version 0.8, an encrypted backup and its restores store no key in plaintext.
+//! - An encrypted backup and its restores store no key in plaintext.
 //! - A served keyspace is restored whole, never below its recorded cluster version, and attached only after its rows
 //!   are counted.
 

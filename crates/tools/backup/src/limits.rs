@@ -25,11 +25,8 @@ impl Connection {
         Ok(limits)
     }
 
-    /// The names of all feeds. A cluster without a history id is too old to have any.
+    /// The names of all feeds.
     pub(crate) async fn feed_names(&self) -> Result<Vec<FeedName>> {
-        if retry!(self.client.history())?.id.is_none() {
-            return Ok(Vec::new());
-        }
         let feeds = retry!(self.client.feeds())?.feeds;
         Ok(feeds.into_iter().map(|feed| FeedName { owner: feed.owner, name: feed.name }).collect())
     }
@@ -38,7 +35,7 @@ impl Connection {
     /// present, and miss what the backup has lost.
     pub(crate) async fn inherit_feeds(&self, settings: &Settings) -> Result<()> {
         let feeds = recorded(settings)?.unwrap_or_default().feeds;
-        if retry!(self.client.history())?.id.is_some() && feeds != self.feed_names().await? {
+        if feeds != self.feed_names().await? {
             retry!(self.client.inherit_feeds(&feeds))?;
         }
         Ok(())

@@ -49,8 +49,8 @@ impl Store {
         let keys = rows.iter().map(|row| &row.key).filter(|key| self.may_write(&session, key)).cloned().collect();
         let Some(_owned) = OwnedKeys::try_new(self, keys) else { return Ok(false) };
         let started = Instant::now();
-        // The start timestamp is fresh, because the locks delay every read above it. Below cluster version 0.8, a prepare
-        // also refuses any newer version. From then on, it conflicts only with a reservation.
+        // The start timestamp is fresh, because the locks delay every read above it. A prepare conflicts only
+        // with a reservation.
         match pause::retry(|| self.commit_blind(&session, &all, Duration::ZERO, None)).await {
             Err(error) if !error.is_unknown() && is_conflict(error.reason) => Ok(false),
             Err(error) if self.is_delayed_by_large(&error, started).await => Ok(false),

@@ -337,7 +337,7 @@ impl Runner {
     }
 }
 
-/// Release 0.7 cannot read such a job, so it waits for the history, which comes with cluster version 0.8.
+/// Whether the job's bounds are encrypted. The secret for that belongs to the cluster's lineage.
 fn hides_keys(job: &BackupJob) -> bool {
     job.history.is_some() && !job.recipients.is_empty()
 }

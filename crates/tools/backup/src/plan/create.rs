@@ -23,8 +23,8 @@ pub fn draft(catalog: &Catalog, id: Id, of: ClusterHistory, now: Timestamp, opti
     BackupJob { keyspace, range, history, ..BackupJob::new(id, cluster, now) }
 }
 
-/// Whether an incremental backup can follow `parent`. Below cluster version 0.8, only the hold tells the cluster from one
-/// that was rebuilt under its id.
+/// Whether an incremental backup can follow `parent`. If that has no lineage, only the hold tells its cluster from one
+/// that was rebuilt under the same id.
 pub fn can_extend(parent: &BackupJob, holds: &Holds) -> bool {
     holds.at.get(&parent.id.hold()).is_some_and(|at| *at <= parent.at) || !guards::on(Guard::BackupParentHeld)
 }

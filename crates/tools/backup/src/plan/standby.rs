@@ -27,8 +27,7 @@ pub struct Position {
     /// By keyspace name, every mapping from timestamps to etcd revisions that the follower has seen in a backup.
     pub revisions: BTreeMap<String, Vec<Revisions>>,
     pub imported: Imported,
-    /// Set while the keyspace changes of `applied` are pending; lists the rows that wait in staging keyspaces. Like
-    /// `settings`, it is stored only from cluster version 0.8.
+    /// Set while the keyspace changes of `applied` are pending; lists the rows that wait in staging keyspaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub staged: Option<Vec<Staged>>,
     /// The settings of `applied`, until they are imported.
@@ -39,7 +38,7 @@ pub struct Position {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renumbering: Option<Settings>,
     /// The largest observed lead of the source's clock in milliseconds, and the raw timestamp of the last backup that
-    /// showed a lead. Stored only from cluster version 0.8.
+    /// showed a lead.
     #[serde(default, skip_serializing_if = "crate::format::is_default")]
     pub lead: (u64, u64),
 }

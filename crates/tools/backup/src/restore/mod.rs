@@ -113,7 +113,7 @@ impl Runner {
         if is_new {
             let note = job.in_place.clone().map(|how| Note::InPlace { id: job.id.clone(), how });
             self.repository.note(note.as_slice()).await?;
-            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job).await?)]).await?;
+            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job))]).await?;
         }
         self.set_resumable(Some(&job.id));
         let found = self.find_files(&job, &pieces, is_new).await;
@@ -197,7 +197,7 @@ impl Runner {
                 connection.inherit_feeds(&settings).await?;
             }
         }
-        if own.id.is_some() && !ranges.is_empty() {
+        if !ranges.is_empty() {
             connection.record_descent(&ancestors, &ranges).await?;
         }
         let reuses_ids =
@@ -205,13 +205,11 @@ impl Runner {
         Ok(reuses_ids.then(|| REUSED_IDS_WARNING.to_owned()))
     }
 
-    /// Hides the job's keys, once the repository has a backup that release 0.7 cannot read either.
-    async fn stored_restore(&self, job: &RestoreJob) -> Result<RestoreJob> {
+    /// Hides the job's keys in an encrypted repository.
+    fn stored_restore(&self, job: &RestoreJob) -> RestoreJob {
         let identities = &self.repository.identities;
-        let hides = !identities.is_empty()
-            && (job.range != Interval::all() || job.target != Interval::all())
-            && self.repository.catalog().await?.backups().any(|backup| backup.job.history.is_some());
-        Ok(if hides { job.encrypted(identities) } else { job.clone() })
+        let hides = !identities.is_empty() && (job.range != Interval::all() || job.target != Interval::all());
+        if hides { job.encrypted(identities) } else { job.clone() }
     }
 
     async fn define_restore(&self, options: &RestoreOptions) -> Result<(RestoreJob, Pieces)> {

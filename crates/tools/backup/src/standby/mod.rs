@@ -91,7 +91,7 @@ impl Follower {
     /// Reports `failure` in the standby's status, where it stays until a step succeeds. The repository's location is
     /// redacted from the message.
     ///
-    /// It does nothing if the cluster is down, is no standby, or is below version 0.8. The lag then shows the failure.
+    /// It does nothing if the cluster is down or is no standby. The lag then shows the failure.
     pub async fn report(&self, failure: &str) {
         let _ = self.connection.report(&failure.replace(&self.runner.repository.canonical_name(), "REPO")).await;
     }

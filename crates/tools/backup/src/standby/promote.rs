@@ -181,11 +181,6 @@ impl Claim {
         let applied = self.applied()?;
         let connection = &self.connection;
         let lead_ms = self.position.lead.0;
-        if connection.history().await?.id.is_none() {
-            return Ok(Some(
-                "below cluster version 0.8, its source's timestamps are not refused: start watches afresh".to_owned(),
-            ));
-        }
         connection.record_descent(&applied.history()?.bequeath(Descent::Promotion, applied.at), &[]).await?;
         let passed = began.physical().saturating_add_ms(lead_ms.min(MAX_LEAD_MS) + LEAD_MARGIN_MS);
         while lead_ms > 0 && connection.now().await?.physical() <= passed {
