@@ -40,7 +40,7 @@ async fn readers_and_writers_resolve_the_expired_locks_of_a_lost_coordinator() {
     assert_eq!((error.reason, error.is_unknown()), (Reason::Timeout, false), "{error}");
     let error = fixture.coordinator.resolve_by_id(lost.id, false, soon()).await.unwrap_err();
     assert_eq!(error.reason, Reason::FailedPrecondition, "{error}");
-    let conflict = fixture.commit(request(8, start_ts, vec![set("b", ""), set("z", "")], &[])).await.unwrap_err();
+    let conflict = fixture.commit(request(8, start_ts, vec![set("b", ""), set("z", "")], &["z"])).await.unwrap_err();
     assert_eq!(conflict.reason, Reason::TxnConflict, "{conflict}");
     fixture.clock.advance(TTL);
     fixture.coordinator.handle(put, soon()).await.unwrap();
@@ -300,7 +300,7 @@ async fn a_lock_holder_does_not_wait_for_an_unavailable_group() {
         blind: Vec::new(),
     };
     write(fixture.right(), WriteKind::Txn(Box::new(TxnWrite::Prepare(prepare)))).await.unwrap();
-    let commit = fixture.commit(request(8, fixture.now().await, vec![set("b", "1"), set("y", "1")], &[]));
+    let commit = fixture.commit(request(8, fixture.now().await, vec![set("b", "1"), set("y", "1")], &["y"]));
     let put = async {
         let mut applied = fixture.left().fsm().applied_log_id();
         while fixture.left().fsm().state().locks == 0 {

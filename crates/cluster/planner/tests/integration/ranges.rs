@@ -2,7 +2,7 @@
 
 use drover_catalog::PolicySetting::{GroupCooldown, MaxReplicasPerNode, MergeAfter, Mode, Moves};
 use drover_catalog::job::{JobEvent, JobOptions};
-use drover_catalog::{CatalogCommandKind as Kind, StartJob, features};
+use drover_catalog::{CatalogCommandKind as Kind, StartJob};
 use drover_planner::is_idle;
 use drover_types::{GroupId, JobEpoch, JobId, RouteId};
 use drover_wire::proto::v1;
@@ -10,6 +10,11 @@ use drover_wire::proto::v1;
 use crate::world::{GIB, World};
 
 const ABC: &[u64] = &[1, 2, 3];
+
+/// The planner divides the time that a group has spent applying by the growth of the node's uptime.
+fn hide_apply_time(status: &mut v1::NodeStatus) {
+    status.uptime_ms = 3_600_000;
+}
 
 fn hide_statistics(status: &mut v1::NodeStatus) {
     status.replicas.iter_mut().for_each(|replica| replica.statistics = None);
@@ -128,8 +133,9 @@ fn idle_routes_merge_and_their_group_is_removed() {
         ("a new term halfway", |w| { w.run_until("move-into-neighbour"); w.new_term() }, &[2, 3], 3),
     ];
     for (name, event, expected, groups) in table {
-        // At a later version, a join would also remove the groups that this rule must leave.
-        let mut world = World::at(features::BASELINE, 3, &[ABC, &[2, 1, 3], &[3, 1, 2]]);
+        let mut world = World::new(3, &[ABC, &[2, 1, 3], &[3, 1, 2]]);
+        // A join would also remove the groups that this rule must leave, but it waits for the time spent applying.
+        (1..=3).for_each(|node| world.machine(node).edit = Some(hide_apply_time));
         world.set(MergeAfter, 180_000);
         world.set(GroupCooldown, 60_000);
         world.load(2, 9_000);

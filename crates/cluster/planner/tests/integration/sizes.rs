@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use drover_catalog::Policy;
 use drover_catalog::PolicySetting::{GroupBytes, GroupCooldown, MergeAfter};
-use drover_catalog::{Policy, features};
 use drover_planner::{Rule, Step, group_bytes};
 use drover_types::{GroupId, NodeId};
 use drover_wire::proto::v1;
@@ -62,7 +62,7 @@ fn disks_of_any_size_keep_space_for_a_second_copy_of_any_group() {
         (&[640, 640, 50, 640, 640, 50], "abcabc", 50),
     ];
     for (disks, zones, gibs) in table {
-        let mut world = World::at(features::BASELINE, disks.len() as u64, &[ABC, ABC]);
+        let mut world = World::with_derived_sizes(disks.len() as u64, &[ABC, ABC]);
         (1..).zip(disks).for_each(|(node, gibs)| world.machine(node).capacity = gibs * GIB);
         world.zones(zones);
         world.set(GroupCooldown, 0);
@@ -80,8 +80,8 @@ fn disks_of_any_size_keep_space_for_a_second_copy_of_any_group() {
 }
 
 #[test]
-fn an_upgraded_cluster_joins_its_small_groups_busy_ones_first() {
-    let mut world = World::at(features::BASELINE, 3, &[ABC, ABC]);
+fn small_groups_join_once_their_size_is_derived_busy_ones_first() {
+    let mut world = World::new(3, &[ABC, ABC]);
     world.set(GroupCooldown, 60_000);
     world.size(2, 64 * GIB);
     world.settle(20);
@@ -91,7 +91,7 @@ fn an_upgraded_cluster_joins_its_small_groups_busy_ones_first() {
     let keys = world.keys_of(&busy.interval);
     world.keys[keys].iter_mut().for_each(|key| key.load = 100);
     world.log.clear();
-    world.upgrade();
+    world.set(GroupBytes, 0);
     world.run(25);
     assert!(world.log.iter().all(|action| action.rule != Rule::JoinGroups), "merge_after: {:#?}", world.log);
     world.settle(40);
@@ -106,7 +106,7 @@ fn an_upgraded_cluster_joins_its_small_groups_busy_ones_first() {
 #[ignore = "deep tier"]
 fn nodes_of_a_terabyte_have_few_replicas_and_repair_them() {
     for nodes in [3, 9, 50] {
-        let mut world = World::at(features::BASELINE, nodes, &[ABC, ABC]);
+        let mut world = World::with_derived_sizes(nodes, &[ABC, ABC]);
         (1..=nodes).for_each(|node| world.machine(node).capacity = 2 * TB);
         world.set(GroupCooldown, 0);
         world.set(MergeAfter, 300_000);

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use drover_catalog::CatalogCommandKind as Kind;
 use drover_catalog::PolicySetting::{GroupBytes, GroupLoad, LeaderCooldown};
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceEvent};
-use drover_catalog::{CatalogCommandKind as Kind, features};
 use drover_planner::{Rule, Step, Subject, explain};
 use drover_types::{GroupId, Marker, NodeId, RouteId, Timestamp};
 use rand::SeedableRng;
@@ -322,7 +322,7 @@ fn a_merge_does_not_take_a_route_from_those_that_share_its_transactions() {
 
 #[test]
 fn gathering_does_not_undo_a_join_of_several_routes() {
-    let mut world = World::at(features::BASELINE, 3, &[ABC, ABC]);
+    let mut world = World::with_derived_sizes(3, &[ABC, ABC]);
     // Too large for the routes to merge.
     world.size(2, 32 * GIB);
     world.take(Step::CreateGroup { founder: NodeId(1), nodes: [1, 2, 3].map(NodeId).into(), source: GroupId(2) });

@@ -108,11 +108,11 @@ async fn a_snapshot_arrives_whole_and_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_peer_below_the_version_floor_gets_no_snapshot() {
-    let old = drover_transport::PeerOptions { version: "0.7.4".to_owned(), ..options(2, 1, 2, tuning()) };
+    let old = drover_transport::PeerOptions { version: "0.8.4".to_owned(), ..options(2, 1, 2, tuning()) };
     let a = TestNode::start(1).await;
     let b = TestNode::start_with(old).await;
     b.set_group(GROUP, Arc::new(Recorder::new(Appends::Never)));
-    for (floor, is_sent) in [("0.8", false), ("0.7", true)] {
+    for (floor, is_sent) in [("0.9", false), ("0.8", true)] {
         let mut factory = a.pool.raft_network(GROUP).with_version_floor(|| floor.parse().unwrap());
         let mut network = factory.new_snapshot_client(2, &drover_rafttypes::Node::new(&b.address, REPLICA)).await;
         assert_eq!(send(&mut network, snapshot(a.dir.path(), floor, &files(1))).await.is_ok(), is_sent);

@@ -59,11 +59,11 @@ async fn requests_are_pipelined_and_responses_keep_their_order() {
 
 #[tokio::test]
 async fn a_peer_below_the_version_floor_gets_no_entry() {
-    let old = drover_transport::PeerOptions { version: "0.7.4".to_owned(), ..options(2, 1, 2, tuning()) };
+    let old = drover_transport::PeerOptions { version: "0.8.4".to_owned(), ..options(2, 1, 2, tuning()) };
     let a = TestNode::start(1).await;
     let b = TestNode::start_with(old).await;
     b.set_group(GROUP, Arc::new(Recorder::new(Appends::AfterAll(1))));
-    for (floor, is_sent) in [("0.8", false), ("0.7", true)] {
+    for (floor, is_sent) in [("0.9", false), ("0.8", true)] {
         let mut factory = a.pool.raft_network(GROUP).with_version_floor(|| floor.parse().unwrap());
         let mut network = factory.new_client(2, &drover_rafttypes::Node::new(&b.address, REPLICA)).await;
         assert_eq!(run(&mut network, vec![request(1, 10)]).await[0].is_ok(), is_sent);

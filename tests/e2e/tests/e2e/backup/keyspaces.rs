@@ -104,15 +104,15 @@ async fn routes_at_the_edges_of_a_prefix_and_its_longest_keys_are_backed_up() {
 async fn a_served_keyspace_is_not_restored_into_a_cluster_of_a_lower_version() {
     let source = Site::start(one_node()).await;
     let older = one_node().prepare().unwrap();
-    older.nodes()[0].set_binary(Some(build_with_version("0.7", older.dir()).unwrap()));
+    older.nodes()[0].set_binary(Some(build_with_version("0.8", older.dir()).unwrap()));
     older.start_all(TIMEOUT).await.unwrap();
     let target = Site { repository: source.repository.clone(), ..Site::of(older).await };
-    crate::upgrade::cluster_version(&target.client, "0.7").await;
+    crate::upgrade::cluster_version(&target.client, "0.8").await;
     source.client.create_served_keyspace("cache", ServedOptions::new("redis"), "test").await.unwrap();
     let mut options = AttachOptions::default();
     options.force = true;
     source.client.attach_keyspace("cache", options, "test").await.unwrap();
     source.run(&["put k v", "backup create REPO"]).await;
-    target.expect("restore REPO", 4, "but this cluster's is 0.7; nothing was changed").await;
+    target.expect("restore REPO", 4, "but this cluster's is 0.8; nothing was changed").await;
     target.run(&["restore REPO --keyspace default", "get k"]).await;
 }

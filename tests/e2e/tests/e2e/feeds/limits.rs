@@ -1,8 +1,5 @@
 //! What breaks a feed, and what must not.
 
-use drover_client::CompatAction;
-use drover_testkit::cluster::build_with_version;
-
 use super::*;
 
 async fn wait_collected(client: &Client, key: &'static str, at: Timestamp) {
@@ -194,44 +191,4 @@ async fn initial_rows_take_little_memory_however_many_wait_for_the_consumer() {
     assert_eq!((rows, keys(&events)), (BATCHES * ROWS, vec!["zz"]));
     let grown_mib = (node.peak_resident_bytes().unwrap() - before) >> 20;
     assert!(grown_mib < 128, "384 MiB of rows took {grown_mib} MiB");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_frozen_at_0_7_refuses_feeds_and_increments_and_stores_nothing_for_them() {
-    let cluster = one_node().prepare().unwrap();
-    let node = cluster.node(NodeId(1));
-    node.set_binary(Some(build_with_version("0.7", cluster.dir()).unwrap()));
-    cluster.start_all(TIMEOUT).await.unwrap();
-    connect(&cluster, "0.7").await.0.compat(CompatAction::Freeze, "test").await.unwrap();
-    node.kill().unwrap();
-    node.set_binary(None);
-    node.start_and_wait().await.unwrap();
-    let (client, cli) = connect(&cluster, "0.7").await;
-    let marker = async || client.keyspaces(false).await.unwrap().bootstrap.map(|marker| marker.state);
-    let before = marker().await;
-
-    let increment = async |keys: &[&'static str]| {
-        let txn = client.begin();
-        txn.put("b", "row");
-        keys.iter().for_each(|key| txn.increment(*key, 1).unwrap());
-        txn.commit().await
-    };
-    for error in [
-        client.feed(query("f", "")).await.unwrap_err(),
-        client.drop_feed("f", None, "test").await.unwrap_err(),
-        increment(&["a"]).await.unwrap_err(),
-        increment(&["a", "z"]).await.unwrap_err(),
-    ] {
-        assert_eq!((error.reason, error.is_unknown()), (Reason::FailedPrecondition, false), "{error}");
-        assert!(error.message.contains("0.8"), "{error}");
-    }
-    assert_eq!(client.feeds().await.unwrap().feeds, []);
-    assert_eq!(client.count(Interval::all(), None).await.unwrap(), 0);
-    assert_eq!(marker().await, before);
-    assert!(!cli.text("audit").await.contains("-feed"));
-
-    client.compat(CompatAction::Unfreeze, "test").await.unwrap();
-    connect(&cluster, OWN_VERSION).await;
-    client.feed(query("f", "")).await.unwrap();
-    increment(&["a", "z"]).await.unwrap();
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use drover_guards::{CrashPoint, Moment, Place, TxnEntry};
 use drover_testkit::Cluster;
 use drover_testkit::cluster::TIMEOUT;
-use drover_testkit::wait::eventually;
 use drover_types::NodeId;
 use futures::future::join_all;
 
@@ -65,16 +64,6 @@ async fn a_pipeline_across_groups_overwrites_a_concurrent_set_in_one_commit_with
     let native = redis.native().await;
     let client = &mut redis.client(1).await;
     let other = &mut redis.client(1).await;
-    let plain = redis.cluster.client().await.unwrap();
-    eventually("the node to use cluster version 0.8", async || {
-        let txn = plain.begin();
-        txn.get("b").await.unwrap();
-        plain.put("a", "newer").await.unwrap();
-        txn.put("a", "blind");
-        txn.put("z", "blind");
-        txn.commit().await.map_err(|error| error.to_string())
-    })
-    .await;
     // The first expiry reads the cluster version.
     assert_eq!(text(client, "SETEX f 1 0").await, "OK");
     node.arm(None, Some(PREPARING)).unwrap();

@@ -14,8 +14,7 @@ pub use cpu::Costs;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, Catalog, CatalogCommand, CatalogCommandKind as Kind, CatalogSettings,
-    Heartbeat, MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route,
-    RouteState, Version, features,
+    MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route, RouteState, features,
 };
 use drover_planner::{Action, Observations, Plan, Rule, Step, Subject, plan};
 use drover_types::{End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
@@ -83,7 +82,6 @@ pub struct World {
     pub time: Duration,
     pub term: u64,
     pub rng: StdRng,
-    version: Version,
     term_began: Duration,
     requests: u128,
     /// The time that each group has spent applying.
@@ -104,34 +102,15 @@ impl World {
         world
     }
 
-    /// The same at a cluster version, with no setting but the mode.
-    pub fn at(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {
-        let mut world = Self::found(version, nodes, groups);
+    /// The same with no setting but the mode, so that the planner derives the size of a group.
+    pub fn with_derived_sizes(nodes: u64, groups: &[&[u64]]) -> Self {
+        let mut world = Self::upgraded(nodes, groups);
         world.set(PolicySetting::Mode, 2);
         world
     }
 
-    /// Raises the cluster version.
-    pub fn upgrade(&mut self) {
-        self.version = features::BASELINE;
-        let settle_ms = self.catalog.settings().unwrap().settle_ms;
-        let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
-        for (n, node) in nodes.iter().chain(&nodes[..1]).enumerate() {
-            let store = StoreId(u128::from(node.0).to_be_bytes());
-            let version = self.version;
-            let capabilities = [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into();
-            let heartbeat = Heartbeat { node: *node, store, version, capabilities, serving: true };
-            self.apply_as("node", if n == nodes.len() { settle_ms } else { 0 }, Kind::Heartbeat(heartbeat));
-        }
-        assert!(self.catalog.at_least(self.version));
-    }
-
     /// A cluster without a policy.
     pub fn upgraded(nodes: u64, groups: &[&[u64]]) -> Self {
-        Self::found(features::BASELINE, nodes, groups)
-    }
-
-    fn found(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {
         let ids = (1..).map(GroupId).zip(groups);
         let count = groups.len() - 1;
         let route = |n: usize| {
@@ -150,7 +129,6 @@ impl World {
             keys: vec![Key { bytes: GIB / KEYS as u64, load: 0 }; count * KEYS],
             write_percent: 0,
             flows: Vec::new(),
-            version,
             tail: None,
             is_steady: true,
             costs: None,
@@ -205,7 +183,7 @@ impl World {
             store: StoreId(u128::from(node).to_be_bytes()),
             address: format!("node-{address}"),
             admin_address: String::new(),
-            version: self.version,
+            version: features::BASELINE,
             capabilities: [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into(),
         };
         self.apply_as("node", after_ms, Kind::RegisterNode(request));

@@ -173,15 +173,15 @@ fn site_of_0_7() -> Site {
 async fn the_data_directory_of_release_0_7_opens_whole_with_its_hold_revocation_rules_and_timers() {
     let site = site_of_0_7();
     site.start("cluster.tar.gz").await;
+    assert!(site.cluster.nodes()[0].log().contains("the cluster version is 0.7"), "it served below the baseline");
     site.assert_same_answers(&[CLIENTS_OF_0_7, &["use_holds", "use_revocations"]].concat()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
-async fn the_data_directory_of_release_0_7_gives_the_same_answers_at_this_cluster_version() {
+async fn the_sweeper_finds_the_dead_rows_of_release_0_7_that_no_hint_leads_to() {
     let site = site_of_0_7();
     site.start("cluster.tar.gz").await;
-    cluster_version(&site.cluster.client().await.unwrap(), OWN_VERSION).await;
     site.assert_same_answers(&[CLIENTS_OF_0_7, &["use_holds", "use_revocations", "use_sweeper_walk"]].concat()).await;
 }
 
