@@ -82,6 +82,11 @@ impl From<Exit> for ExitCode {
 #[error("{0}")]
 pub struct UsageError(pub String);
 
+/// Whether one error of a chain is about the arguments.
+pub fn is_usage_error(cause: &(dyn std::error::Error + 'static)) -> bool {
+    cause.is::<UsageError>() || matches!(cause.downcast_ref(), Some(drover_transfer::Error::Invalid(_)))
+}
+
 /// The loss of a lock.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -125,7 +130,7 @@ pub fn exit_for(error: &anyhow::Error) -> Exit {
         if cause.is::<LockLost>() {
             return Exit::LockLost;
         }
-        if cause.is::<UsageError>() {
+        if is_usage_error(cause) {
             return Exit::Usage;
         }
         if cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
@@ -154,6 +159,17 @@ mod tests {
             (io::Error::from(io::ErrorKind::BrokenPipe).into(), 0),
             (io::Error::from(io::ErrorKind::NotFound).into(), 5),
             (anyhow::anyhow!("x"), 5),
+            (drover_transfer::Error::Invalid("x".into()).into(), 2),
+            (drover_transfer::Error::from(Error::unknown(Reason::Unavailable, "x")).into(), 3),
+            (
+                drover_transfer::Error::Context {
+                    context: "x".into(),
+                    source: Box::new(Error::definite(Reason::Timeout, "y").into()),
+                }
+                .into(),
+                4,
+            ),
+            (drover_transfer::Error::Input("x".into()).into(), 5),
         ];
         for (error, code) in table {
             let text = format!("{error:?}");

@@ -4,8 +4,9 @@ use drover_client::{Error, Reason};
 use drover_report::json::without_nulls;
 use serde_json::{Value, json};
 
+use super::exit::is_usage_error;
 use super::settle::Unsettled;
-use super::{Exit, Global, Notation, Output, Settle, UsageError, notice};
+use super::{Exit, Global, Notation, Output, Settle, notice};
 
 /// The syntax in which to suggest the command that settles an unknown outcome.
 #[derive(Debug, Clone, Copy)]
@@ -90,7 +91,7 @@ fn failure_json(syntax: Syntax<'_>, error: &anyhow::Error, end: Exit) -> Value {
             "retry_after_ms": error.retry_after_ms,
             "settle": settle.and_then(|settle| settle.json(syntax.command(settle))),
         }));
-    } else if error.chain().any(|cause| cause.is::<UsageError>()) {
+    } else if error.chain().any(is_usage_error) {
         object = json!({ "certainty": "definite", "retry": "no" });
     }
     object["message"] = format_error(error).into();
@@ -125,7 +126,7 @@ mod tests {
     use anyhow::Context as _;
     use drover_client::{Idempotency, Timestamp, TxnId};
 
-    use super::super::exit::exit_for;
+    use super::super::exit::{UsageError, exit_for};
     use super::*;
 
     #[test]

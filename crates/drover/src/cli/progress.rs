@@ -7,17 +7,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 pub fn bar(length: u64, template: &str) -> ProgressBar {
-    ProgressBar::new(length).with_style(style(template))
-}
-
-/// Restarts a bar for the next phase.
-pub fn show_phase(bar: &ProgressBar, template: &str) {
-    bar.set_style(style(template));
-    bar.reset();
-}
-
-fn style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).expect("the templates are constants")
+    let style = ProgressStyle::with_template(template).expect("the templates are constants");
+    ProgressBar::new(length).with_style(style)
 }
 
 /// Runs `work`, and calls `redraw` at intervals until it ends.

@@ -20,6 +20,7 @@
 //! - The reader waits for later lines only if the first leaves the layout open, so a slow pipe loads as it arrives.
 //! - Messages never contain control characters from the file.
 
+mod batch;
 mod encoding;
 mod expiry;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -34,6 +35,7 @@ mod table;
 
 use std::io::Read;
 
+pub use batch::chunks;
 use bytes::Bytes;
 pub use encoding_rs::Encoding;
 use input::Input;

@@ -4,9 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use drover_transfer::etcd::MemberOptions;
 use drover_types::Step;
 
+use crate::cli::backup::quoted;
 use crate::cli::notation::parse_duration;
+use crate::cli::transfer::Confirmation;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -71,9 +74,33 @@ pub struct MemberArgs {
 }
 
 impl ImportArgs {
-    /// Whether the operator confirms the cut-over at the terminal.
-    pub fn asks(&self) -> bool {
-        !self.cut_over && self.cut_over_when.is_none()
+    pub fn confirmation(&self) -> Confirmation {
+        match &self.cut_over_when {
+            Some(file) => Confirmation::File(file.clone()),
+            None if self.cut_over => Confirmation::Given,
+            None => Confirmation::Terminal,
+        }
+    }
+}
+
+impl MemberArgs {
+    pub fn options(&self) -> MemberOptions {
+        MemberOptions {
+            url: self.url.clone(),
+            ca_file: self.etcd_cacert.clone(),
+            cert_file: self.etcd_cert.clone(),
+            key_file: self.etcd_key.clone(),
+            user: self.etcd_user.clone(),
+            password_file: self.etcd_password_file.clone(),
+        }
+    }
+
+    /// The flags with which `etcdctl` reaches this member. Its default address may be Drover's own port.
+    pub fn etcdctl_flags(&self) -> String {
+        let files = [("cacert", &self.etcd_cacert), ("cert", &self.etcd_cert), ("key", &self.etcd_key)];
+        let files = files.map(|(flag, file)| (flag, file.as_ref().map(|file| file.display().to_string())));
+        let all = [("endpoints", Some(self.url.clone())), ("user", self.etcd_user.clone())].into_iter().chain(files);
+        Vec::from_iter(all.filter_map(|(flag, value)| Some(format!("--{flag} {}", quoted(&value?))))).join(" ")
     }
 }
 

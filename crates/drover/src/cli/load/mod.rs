@@ -22,7 +22,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
 pub use args::Args;
-pub use batch::chunks;
 use drover_client::{Client, Error, Reason};
 use drover_records::Row;
 use drover_types::Limits;

@@ -8,12 +8,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_client::{Client, Error, Reason, Timestamp, Versioned};
+use drover_records::chunks;
 use indicatif::ProgressBar;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::MAX_REPORTED;
-use super::batch::chunks;
 use super::source::{Counts, Source};
 use crate::cli::{Exit, Global, Output, notice};
 

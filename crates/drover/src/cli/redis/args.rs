@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use drover_transfer::redis::ServerOptions;
 
-use super::report::Finding;
 use crate::cli::notation::parse_duration;
 
 #[derive(Debug, Subcommand)]
@@ -74,9 +74,14 @@ pub struct ServerArgs {
     pub redis_key: Option<PathBuf>,
 }
 
-impl ImportArgs {
-    /// Whether the import may succeed without this.
-    pub(super) fn allows(&self, omitted: &Finding) -> bool {
-        self.allow_partial && !(self.follow && omitted.concerns_keys())
+impl ServerArgs {
+    pub fn options(&self) -> ServerOptions {
+        ServerOptions {
+            url: self.url.clone(),
+            password_file: self.redis_password_file.clone(),
+            ca_file: self.redis_cacert.clone(),
+            cert_file: self.redis_cert.clone(),
+            key_file: self.redis_key.clone(),
+        }
     }
 }

@@ -1,106 +1,84 @@
-//! The result of an import or an export.
+//! Prints the result of an import or an export.
 
-use std::{fmt, io};
+use std::io;
 
-use bytes::Bytes;
-use serde_json::json;
+use drover_transfer::redis::{Finding, ImportOptions, Report};
+use serde_json::{Value, json};
 
-use super::args::ImportArgs;
-use super::inventory::DATABASES;
-use crate::cli::importing::show_key;
 use crate::cli::{Exit, Global, Output};
 
-/// Something that is not copied, or differs.
-pub struct Finding {
-    pub db: Option<u32>,
-    pub key: Option<Bytes>,
-    pub what: String,
+pub const REPEAT_EXPORT: &str = "empty the target with FLUSHALL, and repeat the export";
+
+/// What a report means for the user.
+pub struct Verdict {
+    exit: Exit,
+    /// The field `state` of the JSON.
+    state: &'static str,
+    summary: String,
 }
 
-impl Finding {
-    pub fn concerns_keys(&self) -> bool {
-        self.key.is_some() || self.db.is_some_and(|db| !DATABASES.contains(&db))
-    }
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let db = self.db.map_or(String::new(), |db| format!("database {db}: "));
-        let key = self.key.as_ref().map_or(String::new(), |key| format!("key {}: ", show_key(key)));
-        write!(f, "{db}{key}{}", self.what)
-    }
-}
-
-impl From<((u32, Bytes), String)> for Finding {
-    fn from(((db, key), what): ((u32, Bytes), String)) -> Self {
-        Self { db: Some(db), key: Some(key), what }
-    }
-}
-
-#[derive(Default)]
-pub struct Report {
-    /// The keys in the target. `None` if the copy did not start.
-    pub keys: Option<usize>,
-    pub omitted: Vec<Finding>,
-    /// The keys that `--skip-key` matched.
-    pub skipped: Vec<Finding>,
-    pub different: Vec<Finding>,
-}
-
-impl Report {
-    pub fn print(&self, global: &Global, args: &ImportArgs, output: &mut Output) -> io::Result<Exit> {
-        let done = format!("imported and verified {} keys", self.keys.unwrap_or(0));
-        let advice = match self.omitted.iter().find(|finding| args.follow && finding.concerns_keys()) {
-            None => "pass --allow-partial",
-            Some(Finding { key: None, .. }) => "move it to a lower database",
-            Some(_) => "pass --skip-key for each key",
+impl Verdict {
+    pub fn of_import(report: &Report, options: &ImportOptions) -> Self {
+        let Some(keys) = report.keys else {
+            let advice = match report.omitted.iter().find(|finding| options.follow && finding.concerns_keys()) {
+                None => "pass --allow-partial",
+                Some(Finding { key: None, .. }) => "move it to a lower database",
+                Some(_) => "pass --skip-key for each key",
+            };
+            let summary = format!("Drover cannot store what is listed; nothing was changed; remove it, or {advice}");
+            return Self { exit: Exit::Refused, state: "refused", summary };
         };
-        let (exit, state, summary) = match self.keys {
-            None => (
-                Exit::Refused,
-                "refused",
-                &*format!("Drover cannot store what is listed; nothing was changed; remove it, or {advice}"),
-            ),
-            _ if !self.different.is_empty() => (
-                Exit::No,
-                "different",
-                "the copy differs from the source; stop the clients of both, and repeat the import with --replace and --to",
-            ),
-            _ if self.omitted.is_empty() && self.skipped.is_empty() => {
-                (Exit::Done, "imported", &*format!("{done}; point the clients at Drover"))
-            }
-            _ => (
-                if self.omitted.iter().all(|finding| args.allows(finding)) { Exit::Done } else { Exit::No },
-                "partial",
-                &*format!("{done}, without what is listed"),
-            ),
+        let done = format!("imported and verified {keys} keys");
+        if !report.different.is_empty() {
+            let advice = "stop the clients of both, and repeat the import with --replace and --to";
+            Self { exit: Exit::No, state: "different", summary: format!("the copy differs from the source; {advice}") }
+        } else if report.omitted.is_empty() && report.skipped.is_empty() {
+            Self { exit: Exit::Done, state: "imported", summary: format!("{done}; point the clients at Drover") }
+        } else {
+            let exit = if report.omitted.iter().all(|finding| options.allows(finding)) { Exit::Done } else { Exit::No };
+            Self { exit, state: "partial", summary: format!("{done}, without what is listed") }
+        }
+    }
+
+    pub fn of_export(report: &Report) -> Self {
+        if !report.different.is_empty() {
+            let summary =
+                format!("the copy differs from Drover; stop the clients of both and any eviction, {REPEAT_EXPORT}");
+            Self { exit: Exit::No, state: "different", summary }
+        } else if !report.omitted.is_empty() {
+            let summary = format!("the target refused what is listed; correct that, {REPEAT_EXPORT}");
+            Self { exit: Exit::No, state: "partial", summary }
+        } else {
+            let keys = report.keys.unwrap_or(0);
+            let summary = format!("exported and verified {keys} keys; point the clients at Redis");
+            Self { exit: Exit::Done, state: "exported", summary }
+        }
+    }
+
+    /// Prints the findings of `report` and the summary, and returns the exit code.
+    pub fn print(&self, global: &Global, report: &Report, output: &mut Output) -> io::Result<Exit> {
+        let printed = if global.json { output.json(&self.json(global, report)) } else { self.text(report, output) };
+        self.exit.after_printing(printed.and_then(|()| output.flush()))
+    }
+
+    fn json(&self, global: &Global, report: &Report) -> Value {
+        let object = |finding: &Finding| {
+            let key = finding.key.as_ref().map(|key| global.notation().format(key));
+            json!({ "db": finding.db, "key": key, "what": finding.what })
         };
-        self.print_as(global, (exit, state, summary), output)
+        let omitted = Vec::from_iter(report.omitted.iter().chain(&report.skipped).map(object));
+        let different = Vec::from_iter(report.different.iter().map(object));
+        let keys = report.keys.unwrap_or(0);
+        json!({
+            "state": self.state, "message": self.summary, "keys": keys, "omitted": omitted, "different": different,
+        })
     }
 
-    /// Prints the findings with a verdict: the exit code, the state in JSON, and a summary.
-    pub fn print_as(&self, global: &Global, verdict: (Exit, &str, &str), output: &mut Output) -> io::Result<Exit> {
-        let (exit, state, summary) = verdict;
-        let printed = if global.json { self.json(global, state, summary, output) } else { self.text(summary, output) };
-        exit.after_printing(printed.and_then(|()| output.flush()))
-    }
-
-    fn json(&self, global: &Global, state: &str, message: &str, output: &mut Output) -> io::Result<()> {
-        let object = |Finding { db, key, what }: &Finding| json!({ "db": db, "key": key.as_ref().map(|key| global.notation().format(key)), "what": what });
-        let omitted = Vec::from_iter(self.omitted.iter().chain(&self.skipped).map(object));
-        let different = Vec::from_iter(self.different.iter().map(object));
-        let keys = self.keys.unwrap_or(0);
-        output.json(&json!({
-            "state": state, "message": message, "keys": keys, "omitted": omitted, "different": different,
-        }))
-    }
-
-    fn text(&self, summary: &str, output: &mut Output) -> io::Result<()> {
-        for (label, findings) in
-            [("skipped", &self.skipped), ("cannot copy", &self.omitted), ("differs", &self.different)]
-        {
+    fn text(&self, report: &Report, output: &mut Output) -> io::Result<()> {
+        let lists = [("skipped", &report.skipped), ("cannot copy", &report.omitted), ("differs", &report.different)];
+        for (label, findings) in lists {
             findings.iter().try_for_each(|finding| output.line(&format!("{label}: {finding}")))?;
         }
-        output.line(summary)
+        output.line(&self.summary)
     }
 }
