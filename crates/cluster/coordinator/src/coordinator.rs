@@ -14,10 +14,10 @@ use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, ReadR
 use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::answer::{Answer, Hold};
+use crate::cluster_version::ClusterVersion;
 use crate::cursor::Cursor;
 use crate::dispatch::{Attempts, Dispatcher};
 use crate::keyspace::{Layout, Scope, Sender, breaks, needs_current_map, with_user_keys};
@@ -40,8 +40,8 @@ pub struct Coordinator {
     settling: Arc<Semaphore>,
     parking: Parking,
     pub(crate) backlog: Arc<Backlog>,
-    /// The highest cluster version that this node has read.
-    cluster_version: Mutex<Version>,
+    /// See [`ClusterVersion`].
+    cluster_version: watch::Sender<Option<Version>>,
     /// The commits across groups that take turns on a contended key.
     pub(crate) contended: KeyQueues,
 }
@@ -64,20 +64,14 @@ impl Coordinator {
             settling,
             parking,
             backlog,
-            cluster_version: Mutex::default(),
+            cluster_version: watch::Sender::new(None),
             contended: KeyQueues::default(),
         }
     }
 
-    /// Lets commits use the features of a cluster version that the caller has read.
-    pub fn note_cluster_version(&self, version: Version) {
-        let mut known = self.cluster_version.lock();
-        *known = version.max(*known);
-    }
-
-    /// Whether the cluster version is known to allow one of the [`drover_catalog::features`].
-    pub(crate) fn has_feature(&self, feature: Version) -> bool {
-        *self.cluster_version.lock() >= feature
+    /// What this node knows of the cluster version.
+    pub fn cluster_version(&self) -> ClusterVersion<'_> {
+        ClusterVersion { known: &self.cluster_version, coordinator: self }
     }
 
     /// This node's route cache.
@@ -187,15 +181,18 @@ impl Coordinator {
         }
     }
 
-    /// Reads the catalog's current settings and versions. There are none before the bootstrap.
+    /// Reads the catalog's current settings and versions, and publishes the cluster version. There are none before the
+    /// bootstrap.
     ///
     /// # Errors
     /// If the catalog cannot be read.
     pub async fn read_meta(&self, deadline: Instant) -> Result<Option<Box<Meta>>, Error> {
-        match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().next() {
-            Some(CatalogRow::Meta(meta)) => Ok(Some(meta)),
-            _ => Ok(None),
-        }
+        let meta = match self.catalog_rows(CatalogPart::Meta, 1, deadline).await?.into_iter().next() {
+            Some(CatalogRow::Meta(meta)) => Some(meta),
+            _ => None,
+        };
+        self.cluster_version().publish(meta.as_ref().and_then(|meta| meta.cluster_version).unwrap_or_default());
+        Ok(meta)
     }
 
     /// Runs one request. A commit takes no timestamp above `commit_by`. Calls `hold` while a scan or a batch get

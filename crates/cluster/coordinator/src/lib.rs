@@ -33,6 +33,7 @@
 mod answer;
 mod atomic;
 mod attempt_timeout;
+mod cluster_version;
 mod coordinator;
 pub mod cursor;
 mod directory;
@@ -64,6 +65,7 @@ pub mod watch;
 mod writes;
 
 pub use answer::{Answer, Hold};
+pub use cluster_version::ClusterVersion;
 pub use coordinator::Coordinator;
 pub use directory::{GroupDirectory, Replica};
 pub use dispatch::{Attempts, CallError, Dispatcher};

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::features::BASELINE;
 use drover_catalog::lineage::ClusterHistory;
 use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, RequestId, Version};
 use drover_coordinator::keyspace::Sender;
@@ -17,9 +18,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
-use crate::source::read_version;
-
-const VERSION_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Why a founder refuses clients.
 pub const DISPUTED: &str = "this node founded a new cluster in an empty data directory, but a node of another \
@@ -55,8 +53,6 @@ pub struct Front {
     draining: AtomicBool,
     disputed: AtomicBool,
     drained: CancellationToken,
-    /// The cluster version, which never falls, and when it was read.
-    version: parking_lot::Mutex<Option<(Version, tokio::time::Instant)>>,
     peer_disks: parking_lot::RwLock<Option<PeerDisks>>,
     quota_usage: parking_lot::Mutex<BTreeMap<u32, u64>>,
     lineage: parking_lot::RwLock<Option<Arc<ClusterHistory>>>,
@@ -82,33 +78,28 @@ impl Front {
     /// Creates a front that accepts requests immediately.
     pub fn new(parts: FrontParts) -> Arc<Self> {
         let permits = Arc::new(Semaphore::new(parts.max_requests));
-        let (draining, disputed, version, quota_usage, peer_disks) = Default::default();
         Arc::new(Self {
             parts,
             permits,
-            draining,
-            disputed,
+            draining: AtomicBool::new(false),
+            disputed: AtomicBool::new(false),
             drained: CancellationToken::new(),
-            version,
-            quota_usage,
+            quota_usage: Default::default(),
             lineage: Default::default(),
-            peer_disks,
+            peer_disks: Default::default(),
         })
     }
 
-    /// Whether the cluster version has reached `wanted`. A refusal may be a few seconds old.
+    /// Whether the cluster version has reached `wanted`. A port may ask for every command, so a refusal comes from the
+    /// node's last poll, and may be a few seconds old.
     ///
     /// # Errors
     /// If the catalog cannot be read; definite.
     pub async fn has_version(&self, wanted: Version) -> Result<bool, Error> {
-        let known = self.version.lock().filter(|(known, read)| *known >= wanted || read.elapsed() < VERSION_MAX_AGE);
-        if let Some((known, _)) = known {
-            return Ok(known >= wanted);
-        }
-        let version = Box::pin(read_version(self.coordinator(), self.deadline(0, None))).await?.unwrap_or_default();
-        let mut known = self.version.lock();
-        *known = Some((version, tokio::time::Instant::now())).max(*known);
-        Ok(version >= wanted)
+        let version = self.coordinator().cluster_version();
+        // A node serves only from the baseline on, so a lower value means that its poll has not caught up yet.
+        version.check(BASELINE, self.deadline(0, None)).await?;
+        Ok(version.has(wanted))
     }
 
     /// The cluster's lineage, as this node last read it.

@@ -32,6 +32,7 @@
 mod audit;
 mod build;
 mod catalog;
+mod cluster_version;
 mod comparison;
 mod directories;
 mod drain;
@@ -73,7 +74,6 @@ mod supervisor;
 mod tables;
 mod timestamps;
 mod upgrade;
-mod version_floor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +103,6 @@ use scrub::Scrubber;
 use stages::{Disk, Peers, Process, Serving, Status};
 use stall::StallMonitor;
 use supervisor::{GRACE, Supervisor};
-use version_floor::VersionFloor;
 
 use crate::admin::Api;
 use crate::lifecycle::{Ended, Shutdown};
@@ -192,7 +191,7 @@ pub(crate) async fn run_node(launch: Launch, mut ports: Ports, shutdown: Shutdow
     observe(status.nodes.view());
     let parts = ReplicaParts {
         supervisor: supervisor.clone(),
-        version_floor: VersionFloor::new(process.version),
+        build_version: process.version,
         data: Arc::clone(&disk.data),
         stores: Arc::clone(&disk.stores),
         records: Arc::clone(&disk.records),
@@ -330,7 +329,7 @@ impl Node {
     /// Follows the cluster version, and admits clients on all ports once it has reached the baseline.
     fn start_version_gate(&self, ingress: Arc<Ingress>, optional: Vec<Started>, raise_version: bool) {
         let Self { supervisor, status, peers, .. } = self;
-        supervisor.spawn("cluster version", self.replicas.follow_cluster_version());
+        supervisor.spawn("cluster version", cluster_version::follow(peers.coordinator(), self.process.version));
         let config = self.config.clone();
         let nodes = Arc::clone(&status.nodes);
         let pool = Arc::clone(&peers.pool);

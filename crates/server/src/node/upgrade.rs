@@ -96,7 +96,7 @@ async fn unfreeze(view: &NodeView) {
     let coordinator = view.front.coordinator();
     let deadline = Instant::now() + CATALOG_TIMEOUT;
     let lifting = async {
-        if drover_front::source::read_version(coordinator, deadline).await? < Some(BASELINE) {
+        if !coordinator.cluster_version().check(BASELINE, deadline).await? {
             let id = RequestId(rand::random());
             let actor = format!("node {}", view.node);
             coordinator.change_catalog(id, actor, CatalogCommandKind::Unfreeze, deadline).await?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, CompatOutcome, CompatState, Version};
-use drover_front::{Front, source};
+use drover_front::Front;
 use drover_types::{Certainty, Error, NodeId, Reason};
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
@@ -96,7 +96,7 @@ impl Compat for CompatService {
         if !request.version_only {
             return respond(self.execute(request, CatalogCommandKind::ReadCompat).await);
         }
-        let version = source::read_version(self.0.coordinator(), deadline(request.timeout_ms)).await;
+        let version = self.0.coordinator().cluster_version().read(deadline(request.timeout_ms)).await;
         respond(version.map(|version| v1::CompatResponse {
             outcome: Outcome::Read.into(),
             cluster_version: version.map(software_version),

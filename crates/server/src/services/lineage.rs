@@ -5,7 +5,7 @@ use std::time::Instant;
 use drover_catalog::lineage::{Break, ClusterHistory, HistoryId, LineageCommand};
 use drover_catalog::standby::Standby;
 use drover_catalog::{CatalogCommandKind, RequestId, features};
-use drover_front::{FOLLOWER, Front, Session, source};
+use drover_front::{FOLLOWER, Front, Session};
 use drover_types::{ClusterId, Error, Interval, KeyspaceId, Reason};
 use drover_wire::decode_descent;
 use drover_wire::proto::v1;
@@ -16,7 +16,7 @@ use super::command::{actor, deadline, request_id};
 pub(crate) async fn read(front: &Front, cluster: ClusterId, deadline: Instant) -> Result<ClusterHistory, Error> {
     let coordinator = front.coordinator();
     // An operator may ask while the node waits for the baseline. The log must not get a history id before then.
-    if source::read_version(coordinator, deadline).await? < Some(features::BASELINE) {
+    if !coordinator.cluster_version().check(features::BASELINE, deadline).await? {
         return Ok(ClusterHistory::unknown(cluster));
     }
     loop {

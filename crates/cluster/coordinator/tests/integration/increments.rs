@@ -141,7 +141,7 @@ async fn an_increment_with_a_ttl_waits_for_its_cluster_version() {
 async fn only_a_new_counter_gets_the_ttl_of_an_increment() {
     for other in ["c", "z"] {
         let fixture = Fixture::new().await;
-        fixture.coordinator.note_cluster_version(features::TXN_INCREMENT_TTLS);
+        fixture.coordinator.cluster_version().publish(features::TXN_INCREMENT_TTLS);
         fixture.put("b", "10").await.unwrap();
         let increment = async |id, ttl_ms| {
             let writes = vec![set(other, ""), add_ttl("a", ttl_ms), add_ttl("b", ttl_ms)];

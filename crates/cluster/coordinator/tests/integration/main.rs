@@ -6,6 +6,7 @@
 mod atomic;
 mod blind;
 mod chunks;
+mod cluster_version;
 mod increments;
 mod keyspaces;
 mod leaders;

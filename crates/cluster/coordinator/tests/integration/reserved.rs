@@ -11,7 +11,7 @@ use crate::support::*;
 
 async fn at_version(version: Version) -> Fixture {
     let fixture = Fixture::new().await;
-    fixture.coordinator.note_cluster_version(version);
+    fixture.coordinator.cluster_version().publish(version);
     fixture
 }
 

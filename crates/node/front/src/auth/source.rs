@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use drover_catalog::CatalogRow;
 use drover_catalog::access::Access;
 use drover_catalog::keyspace::{KeyspaceState, Keyspaces, Registry};
-use drover_catalog::{CatalogRow, Version};
 use drover_coordinator::Coordinator;
 use drover_types::{Error, PhysicalMs};
 use drover_wire::CatalogPart;
@@ -32,14 +32,6 @@ pub(super) async fn poll(coordinator: Arc<Coordinator>, known: Option<u64>) -> R
         false => Some(read_access(&coordinator, u32::MAX, Instant::now() + FETCH_TIMEOUT).await?),
     };
     Ok(Reading { access, cluster_time })
-}
-
-/// Reads the cluster version.
-pub async fn read_version(coordinator: &Coordinator, deadline: Instant) -> Result<Option<Version>, Error> {
-    Ok(match coordinator.catalog_rows(CatalogPart::Meta, 1, deadline).await?.first() {
-        Some(CatalogRow::Meta(meta)) => meta.cluster_version,
-        _ => None,
-    })
 }
 
 /// Reads up to `limit` rows.

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::{Version, features};
+use drover_catalog::features;
+use drover_coordinator::Coordinator;
 use drover_fsm::Command;
 use drover_raftgroup::Group;
 use drover_transport::PeerPool;
@@ -14,19 +15,18 @@ use drover_types::NodeId;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
-use tokio::sync::watch;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Marks each leadership of `group`, once the cluster `version` has reached the baseline. A cluster below it may return to
+/// Marks each leadership of `group`, once the cluster version has reached the baseline. A cluster below it may return to
 /// a release that cannot read the marks. Runs until it is dropped.
-pub async fn mark_leaderships(group: Arc<Group>, peers: Arc<PeerPool>, mut version: watch::Receiver<Version>) {
+pub async fn mark_leaderships(group: Arc<Group>, peers: Arc<PeerPool>, coordinator: Arc<Coordinator>) {
     // Skip waiting for the cluster version if a landmark exists, which proves that the version is high enough. A node
     // that has just started may accept writes before it has read the version.
     let is_marked = group.fsm().landmarks(u64::MAX).await.is_ok_and(|(landmarks, _)| !landmarks.is_empty());
-    if !is_marked && version.wait_for(|version| *version >= features::BASELINE).await.is_err() {
-        return;
+    if !is_marked {
+        coordinator.cluster_version().wait_for(features::BASELINE).await;
     }
     loop {
         let leadership = group.led().await;

@@ -51,7 +51,7 @@ use super::forks::{ForkCheck, Outdated};
 use super::peers::PeerService;
 use super::reversion::Reversion;
 use super::supervisor::Supervisor;
-use super::{NodeError, VersionFloor, catalog, millis};
+use super::{NodeError, catalog, millis};
 use crate::planner::PlannerDriver;
 use crate::status::resources::sizing;
 use crate::status::{Faults, Nodes};
@@ -75,8 +75,8 @@ pub struct ReplicaParts {
     pub directory: Arc<GroupDirectory>,
     /// Connections to the other nodes.
     pub peers: Arc<PeerPool>,
-    /// The oldest release among them that gets entries.
-    pub version_floor: VersionFloor,
+    /// This build's compatibility version.
+    pub build_version: Version,
     /// Sends requests to the catalog.
     pub coordinator: Arc<Coordinator>,
     /// The cached routes and topology.
@@ -134,8 +134,6 @@ pub struct Replicas {
     /// Candidate peer addresses.
     seeds: Vec<String>,
     disk: tokio::sync::watch::Receiver<DiskState>,
-    /// The cluster version as last read.
-    version: tokio::sync::watch::Sender<Version>,
     opened: Mutex<BTreeMap<GroupId, Opened>>,
     pub(super) short_of_space: Arc<super::kept_history::ShortOfSpace>,
 }
@@ -159,7 +157,7 @@ impl Replicas {
             env.defer_small_flushes();
         }
         DueRecords::raise_budget(usize::try_from(storage.block_cache_bytes.0 / 4).unwrap_or(usize::MAX));
-        let version = parts.sole_founder.then(super::build_version).transpose().map_err(NodeError::Failed)?;
+        let version = parts.sole_founder.then_some(parts.build_version);
         let joins = config.bootstrap.groups.is_empty();
         let options = group_options(config, parts.data.promised_ms(millis(config.raft.election_max))?);
         parts.peers.share_votes(&parts.log.votes(), &parts.time.wall);
@@ -182,7 +180,6 @@ impl Replicas {
             parts,
             founders: config.bootstrap.groups.iter().map(|group| (group.id, voters(config, group))).collect(),
             seeds,
-            version: tokio::sync::watch::Sender::default(),
             opened: Mutex::default(),
             short_of_space: Arc::default(),
         })
@@ -195,13 +192,6 @@ impl Replicas {
     /// Lets the stores keep their spans on disk. Below the baseline, a release that lacks them may return.
     pub(super) fn persist_spans(&self) {
         self.env.persist_spans();
-    }
-
-    /// Follows the cluster version, so that the leaders log what it allows.
-    pub(super) fn follow_cluster_version(&self) -> impl Future<Output = ()> + use<> {
-        let known = self.version.clone();
-        let publish = move |version| _ = known.send_replace(version);
-        self.parts.version_floor.clone().follow(Arc::clone(&self.parts.coordinator), publish)
     }
 
     /// Opens all recorded replicas and finishes interrupted removals. A replica that fails to open is reported as

@@ -28,7 +28,7 @@ use crate::node::endpoint::{GuardedRaft, RpcTracker};
 use crate::node::forks::{ForkCheck, mark_leaderships};
 use crate::node::membership::CatalogPlan;
 use crate::node::supervisor::Supervisor;
-use crate::node::{aside, catalog, gc_floor, kept_history};
+use crate::node::{aside, catalog, cluster_version, gc_floor, kept_history};
 use crate::status::VersionGate;
 
 impl Replicas {
@@ -83,7 +83,8 @@ impl Replicas {
         if let Some(flushed) = flushed.filter(|_| self.parts.log.failure().is_some()) {
             self.parts.log.group(id).purge(flushed).await.map_err(|error| failed(None, &error))?;
         }
-        let network = self.parts.peers.raft_network(id).with_version_floor(self.parts.version_floor.of(id, &fsm));
+        let floor = cluster_version::replication_floor(&self.parts.coordinator, self.parts.build_version, id, &fsm);
+        let network = self.parts.peers.raft_network(id).with_version_floor(floor);
         if let Some(why) = damage {
             // A mark does not say how strong its evidence was. The store is read again to find that out.
             fsm.report_evidence(Grade::Suspicion, &why);
@@ -228,7 +229,8 @@ impl Replicas {
         let plan = CatalogPlan::new(id, self.node, Arc::clone(&self.parts.coordinator), &self.parts.caches.topology);
         let plan: Arc<dyn ReplicaPlan> = Arc::new(plan);
         duties.spawn_graceful("membership", Arc::clone(group).follow_plan(plan, stop));
-        let marking = mark_leaderships(Arc::clone(group), Arc::clone(&self.parts.peers), self.version.subscribe());
+        let marking =
+            mark_leaderships(Arc::clone(group), Arc::clone(&self.parts.peers), Arc::clone(&self.parts.coordinator));
         duties.spawn("leadership marks", marking);
         duties.spawn("damage containment", Arc::clone(self).contain_damage(Arc::clone(group), record.id));
     }

@@ -23,21 +23,8 @@ impl Coordinator {
         if ttl_ms.is_none() {
             return Ok(());
         }
-        let feature = features::TXN_INCREMENT_TTLS;
-        // A node that has just started, or whose cluster has just been upgraded, may not have read the version yet.
-        if !self.has_feature(feature)
-            && let Some(version) = Box::pin(self.read_meta(deadline)).await?.and_then(|meta| meta.cluster_version)
-        {
-            self.note_cluster_version(version);
-        }
-        if self.has_feature(feature) {
-            return Ok(());
-        }
-        let message = format!(
-            "an increment with a TTL in a transaction needs cluster version {feature}; nothing was changed; finish the \
-             upgrade (see `drover compat show`), or read and put the key"
-        );
-        Err(Error::definite(Reason::FailedPrecondition, message))
+        let operation = "an increment with a TTL in a transaction";
+        self.cluster_version().require(features::TXN_INCREMENT_TTLS, operation, "read and put the key", deadline).await
     }
 
     /// Copies the counters that an adoption has not reached yet. Apply would count them as zero otherwise.

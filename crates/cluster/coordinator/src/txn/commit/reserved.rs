@@ -36,7 +36,7 @@ impl CommitAttempt<'_> {
     pub(super) fn reserved_key(&self, prepare: &TxnPrepare, error: &Error) -> Option<Bytes> {
         // The nodes of a port take turns on a busy key by reserving it, and a conflict tells them to join in.
         let is_port = matches!(self.origin.sender, Sender::Protocol { .. });
-        let may_wait = !is_port && self.coordinator.has_feature(features::RESERVATION_WAITS);
+        let may_wait = !is_port && self.coordinator.cluster_version().has(features::RESERVATION_WAITS);
         may_wait.then(|| named_blind_key(prepare, error)).flatten().cloned()
     }
 
