@@ -30,9 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::forks::{ForkCheck, Outdated};
-use super::reversion::Reversion;
+use super::forks::ForkCheck;
 use super::tables::TableFetcher;
+use super::trust::Reporter;
+use super::trust::table::{Evidence, Verdict};
 
 /// How long a stopping replica waits for peer RPCs in flight.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,8 +77,7 @@ pub struct GuardedRaft {
     tables: Arc<TableFetcher>,
     disk: watch::Receiver<DiskState>,
     rpcs: RpcTracker,
-    reversion: Reversion,
-    outdated: Outdated,
+    reporter: Reporter,
 }
 
 impl GuardedRaft {
@@ -88,15 +88,14 @@ impl GuardedRaft {
         peers: Arc<PeerPool>,
         disk: watch::Receiver<DiskState>,
         rpcs: RpcTracker,
-        reversion: Reversion,
-        outdated: Outdated,
+        reporter: Reporter,
     ) -> Self {
         let tables = Arc::new(TableFetcher::new(Arc::clone(&group), peers, disk.clone()));
-        Self { inner: Arc::new(group.raft().clone()), group, forks, tables, disk, rpcs, reversion, outdated }
+        Self { inner: Arc::new(group.raft().clone()), group, forks, tables, disk, rpcs, reporter }
     }
 
     fn enter(&self) -> Result<TaskTrackerToken, EndpointError> {
-        if self.reversion.is_reported() {
+        if self.reporter.is_stopping() {
             return Err(reverted());
         }
         if self.group.is_withdrawn() {
@@ -105,7 +104,7 @@ impl GuardedRaft {
         self.rpcs.enter()
     }
 
-    /// Handles the proof that this replica has lost the acknowledged entry at `index`.
+    /// Reports the proof that this replica has lost the acknowledged entry at `index`.
     ///
     /// # Errors
     /// If the node gives up its log. Otherwise the leader may learn of the conflict, and sends the entries again.
@@ -115,11 +114,10 @@ impl GuardedRaft {
              from an older copy, or the disk lost synced writes",
             self.group.id()
         );
-        if self.outdated.stays(&evidence) {
-            return Ok(());
+        match self.reporter.report(Evidence::OldImage, &evidence) {
+            Verdict::Continue | Verdict::StayUntilSpare => Ok(()),
+            Verdict::Restart(_) => Err(reverted()),
         }
-        self.reversion.give_up_outdated_log(&evidence);
-        Err(reverted())
     }
 }
 
@@ -169,7 +167,8 @@ impl RaftEndpoint for GuardedRaft {
         let admitted = admitted.take_until(self.rpcs.stop.clone().cancelled_owned());
         let group = Arc::clone(&self.group);
         let responses = self.inner.stream_append(admitted.boxed()).inspect(move |response| {
-            // A conflict is no contact. A restored node must not count as serving for the response that exposes it.
+            // Do not count a conflict as contact. The message that exposes a restored node would otherwise make it count
+            // as serving.
             if matches!(response, Ok(Ok(_))) {
                 group.heard_from_leader();
             }
@@ -190,7 +189,8 @@ impl RaftEndpoint for GuardedRaft {
     ) -> Result<StreamAppendResult<TypeConfig>, EndpointError> {
         let _entered = self.enter()?;
         admit(&mut request, &self.disk, &self.forks, &self.tables).await?;
-        // Only heartbeats arrive here without entries. The search for a common log prefix uses streams.
+        // A request without entries is a heartbeat here, because the leader searches for a common log prefix on a stream.
+        // A heartbeat names an entry that this replica has acknowledged, so a conflict proves that it has lost it.
         let acknowledged = request.prev_log_id.filter(|_| request.entries.is_empty());
         let response = self.inner.append(request).await?;
         if let (Err(StreamAppendError::Conflict(_)), Some(lost)) = (&response, acknowledged) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drover_datadir::DataDirError;
 use drover_raftlog::{LogError, NodeLog};
-use drover_transport::{IdentityError, PeerPool};
+use drover_transport::IdentityError;
 use drover_types::StoreId;
 
 use crate::listen::ListenError;
@@ -82,11 +82,4 @@ pub(super) async fn log_failure(log: &NodeLog) -> NodeError {
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-}
-
-/// Completes once a peer reports that this node's id belongs to another data directory or process.
-pub(super) async fn replaced(peers: &PeerPool) -> NodeError {
-    let mut reports = peers.replaced();
-    let report = reports.wait_for(Option::is_some).await.ok().and_then(|known| known.clone());
-    NodeError::Refused(report.expect("`peers` keeps the channel open"))
 }

@@ -34,7 +34,6 @@ mod build;
 mod catalog;
 mod cluster_version;
 mod comparison;
-mod directories;
 mod drain;
 mod duplicate;
 mod endpoint;
@@ -50,7 +49,6 @@ mod identities;
 mod kept_history;
 mod leftovers;
 mod locks;
-mod log_monitor;
 mod member;
 mod membership;
 mod options;
@@ -62,7 +60,6 @@ mod quotas;
 pub(crate) mod rejoin;
 mod replacement;
 mod replicas;
-mod reversion;
 mod saved_keyspaces;
 mod scrub;
 mod serve;
@@ -73,13 +70,13 @@ mod strays;
 mod supervisor;
 mod tables;
 mod timestamps;
+mod trust;
 mod upgrade;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use build::version as build_version;
-use directories::DirectoryMonitor;
 use drover_config::Config;
 use drover_datadir::{DataDir, Role, StartRecord};
 use drover_front::Ingress;
@@ -92,7 +89,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use health::report_health;
 pub(crate) use health::set_health;
-use log_monitor::LogMonitor;
 use options::{millis, seeds, watch_limits};
 pub(crate) use ports::Ports;
 use ports::Started;
@@ -193,7 +189,7 @@ pub(crate) async fn run_node(launch: Launch, mut ports: Ports, shutdown: Shutdow
         supervisor: supervisor.clone(),
         build_version: process.version,
         data: Arc::clone(&disk.data),
-        stores: Arc::clone(&disk.stores),
+        stores: Arc::clone(&disk.trust.stores),
         records: Arc::clone(&disk.records),
         untrusted: Arc::clone(&disk.untrusted),
         nodes: Arc::clone(&status.nodes),
@@ -205,8 +201,7 @@ pub(crate) async fn run_node(launch: Launch, mut ports: Ports, shutdown: Shutdow
         caches: peers.caches.clone(),
         registered: status.registered.subscribe(),
         planner: Arc::clone(&serving.planner),
-        reversion: disk.reversion.clone(),
-        outdated: disk.outdated.clone(),
+        reporter: disk.trust.reporter.clone(),
         time: TimeParts {
             oracle: Arc::clone(&peers.oracle),
             timestamps: Arc::clone(&peers.timestamps),
@@ -231,12 +226,12 @@ impl Node {
         self.start_reporting(&ingress)?;
         self.start_servers(grpc, api, &ingress);
         self.start_group_duties();
-        let log_monitor = self.start_disk_checks();
+        self.start_disk_checks();
         self.start_version_gate(ingress, optional, raise_version);
         self.start_following_catalog();
         ports::report::save(&self.config, &self.disk.data);
         self.start_replicas().await;
-        self.start_maintenance(log_monitor, metrics);
+        self.start_maintenance(metrics);
         self.start_announcing();
         Ok(())
     }
@@ -296,34 +291,12 @@ impl Node {
     }
 
     /// The duties that detect a disk that was restored, moved or damaged.
-    fn start_disk_checks(&self) -> Arc<LogMonitor> {
-        let Self { supervisor, status, peers, disk, .. } = self;
+    fn start_disk_checks(&self) {
+        let Self { supervisor, replicas, status, peers, disk, .. } = self;
         let allowed = identities::may_stamp(status.registered.subscribe(), status.gate());
-        let reversion = disk.reversion.clone();
-        let distrust = move |why: String| reversion.give_up_outdated_log(&why);
         // Its last write must end while the directory is locked.
-        let stamping = Arc::clone(&peers.pool).exchange_stamps(allowed, distrust, supervisor.stop_token());
-        supervisor.spawn_graceful("stamps", stamping);
-        let directories = DirectoryMonitor {
-            data: Arc::clone(&disk.data),
-            stores: Arc::clone(&disk.stores),
-            nodes: Arc::clone(&status.nodes),
-            reversion: disk.reversion.clone(),
-        };
-        let log_monitor = Arc::new(LogMonitor {
-            log: Arc::clone(&disk.log),
-            data: Arc::clone(&disk.data),
-            held: Arc::clone(&disk.log_directory),
-            nodes: Arc::clone(&status.nodes),
-            reversion: disk.reversion.clone(),
-            suspect: Default::default(),
-        });
-        // A simulation must not depend on the host's disk, and its log has no files.
-        if !is_simulated() {
-            supervisor.spawn("directory monitor", Arc::new(directories).run());
-            supervisor.spawn("log monitor", Arc::clone(&log_monitor).run());
-        }
-        log_monitor
+        supervisor.spawn_graceful("stamps", Arc::clone(&peers.pool).exchange_stamps(allowed, supervisor.stop_token()));
+        supervisor.spawn("disk checks", disk.trust.clone().run(Arc::clone(&status.nodes), Arc::clone(replicas)));
     }
 
     /// Follows the cluster version, and admits clients on all ports once it has reached the baseline.
@@ -370,11 +343,7 @@ impl Node {
     /// Opens the recorded replicas, and from then on adds and removes replicas as the catalog says. Each replica has
     /// duties of its own, which `replicas/run.rs` lists.
     async fn start_replicas(&self) {
-        let Self { supervisor, replicas, status, disk, .. } = self;
-        let data = Arc::clone(&disk.data);
-        let nodes = Arc::clone(&status.nodes);
-        let retiring = disk.outdated.clone().retire(data, nodes, Arc::clone(replicas), disk.reversion.clone());
-        supervisor.spawn("outdated node", retiring);
+        let Self { supervisor, replicas, .. } = self;
         supervisor.spawn("absent nodes", Arc::clone(replicas).follow_absences());
         replicas.open_all().await;
         supervisor.spawn("replaced replicas", Arc::clone(replicas).delete_replaced());
@@ -385,7 +354,7 @@ impl Node {
     }
 
     /// The periodic work on the replicas' data.
-    fn start_maintenance(&self, log_monitor: Arc<LogMonitor>, metrics: Arc<Metrics>) {
+    fn start_maintenance(&self, metrics: Arc<Metrics>) {
         let Self { config, supervisor, replicas, serving, status, peers, disk, .. } = self;
         let sweeping = locks::sweep_loop(peers.coordinator(), config.txn.lock_ttl);
         supervisor.spawn("abandoned locks", status.gate().then(sweeping));
@@ -398,7 +367,7 @@ impl Node {
             view: status.nodes.view().clone(),
             data: Arc::clone(&disk.data),
             log: Arc::clone(&disk.log),
-            log_monitor,
+            suspect: Arc::clone(&disk.trust.suspect),
             member: Arc::clone(&serving.member),
             metrics,
             progress: Default::default(),
@@ -434,8 +403,7 @@ impl Node {
         tokio::select! {
             error = self.supervisor.failure() => error,
             error = error::log_failure(&self.disk.log) => error,
-            error = error::replaced(&self.peers.pool) => error,
-            error = self.disk.reversion.failure(&self.disk.data, &self.peers.pool) => error,
+            error = self.disk.trust.failure(&self.peers.pool) => error,
         }
     }
 
@@ -443,7 +411,7 @@ impl Node {
     async fn close(&self, ended: Ended<NodeError>) -> Result<Stopped, NodeError> {
         let restarts = matches!(&ended, Ended::Failed(error) if error.wants_restart());
         // Flushing or closing a store writes and deletes files by name, and those would now be another directory's.
-        let leaves_stores = restarts && self.disk.stores.check().is_err();
+        let leaves_stores = restarts && self.disk.trust.stores.check().is_err();
         let closing = async {
             self.supervisor.stop();
             self.replicas.stop().await;

@@ -24,9 +24,9 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::NodeView;
-use super::log_monitor::LogMonitor;
 use super::member::Member;
 use super::replicas::check::{Failure, verify_control_files};
+use super::trust::SuspectLogFile;
 
 /// Holds the progress as JSON. It is only a hint: without it, every replica counts as new.
 const FILE: &str = "scrub";
@@ -43,7 +43,8 @@ pub struct Scrubber {
     pub view: NodeView,
     pub data: Arc<DataDir>,
     pub log: Arc<NodeLog>,
-    pub log_monitor: Arc<LogMonitor>,
+    /// Hands a damaged log file to the log's monitor.
+    pub suspect: SuspectLogFile,
     pub member: Arc<Member>,
     pub metrics: Arc<Metrics>,
     /// By group.
@@ -173,7 +174,7 @@ impl Scrubber {
                 move |this: &Self| this.log.files().iter().any(|one| one.path == path)
             };
             if self.verify_log_file(file.clone()).await.is_err() && self.aside(is_in_use).await {
-                *self.log_monitor.suspect.lock() = Some((file, rewrites));
+                *self.suspect.lock() = Some((file, rewrites));
                 return Ok(false);
             }
         }

@@ -22,14 +22,9 @@ const MIN_INTERVAL: Duration = Duration::from_millis(50);
 const PEERS_PER_ROUND: usize = 8;
 
 impl PeerPool {
-    /// Exchanges stamps until `stop`. A node that has never sent one only saves its peers' until `allowed`. If the node
-    /// was restored, `distrust` gets the evidence; if it runs twice, [`PeerPool::replaced`] does.
-    pub async fn exchange_stamps(
-        self: Arc<Self>,
-        allowed: impl Future<Output = ()>,
-        distrust: impl FnOnce(String),
-        stop: CancellationToken,
-    ) {
+    /// Exchanges stamps until `stop`, or until a peer exposes this node. A node that has never sent a stamp only saves its
+    /// peers' until `allowed`. [`Stamps::on_exposure`] reports a restored node, and [`PeerPool::replaced`] a copied one.
+    pub async fn exchange_stamps(self: Arc<Self>, allowed: impl Future<Output = ()>, stop: CancellationToken) {
         let Some(stamps) = self.identities().stamps.clone() else { return };
         let mut verdict = stamps.verdict.subscribe();
         let has_sent = !stamps.state.lock().record.told.is_empty();
@@ -43,13 +38,13 @@ impl PeerPool {
             self.run_rounds(&stamps, true).await;
         };
         tokio::select! {
+            // An exposure also stops the node, and the links must close first.
+            biased;
             _ = verdict.wait_for(Option::is_some) => self.close(),
             _ = stop.run_until_cancelled(rounds) => {}
         }
-        match verdict.borrow().clone() {
-            Some(Verdict::Reverted(error)) => distrust(error.message),
-            Some(Verdict::Duplicate(error)) => drop(self.replaced.send_replace(Some(error))),
-            None => {}
+        if let Some(Verdict::Duplicate(error)) = verdict.borrow().clone() {
+            self.replaced.send_replace(Some(error));
         }
         if let Ok(Err(error)) = blocking::aside(move || stamps.save(&[])).await {
             tracing::warn!(%error, "cannot save the stamps");

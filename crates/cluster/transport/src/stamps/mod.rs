@@ -33,15 +33,15 @@ pub struct Stamps {
     /// Starts the next round early.
     wake: Notify,
     verdict: watch::Sender<Option<Verdict>>,
-    tolerance: Option<Tolerance>,
+    on_exposure: Option<ExposureHandler>,
 }
 
-/// See [`Stamps::tolerating`].
-struct Tolerance(Box<dyn Fn(&str) -> bool + Send + Sync>);
+/// See [`Stamps::on_exposure`].
+struct ExposureHandler(Box<dyn Fn(&str) -> bool + Send + Sync>);
 
-impl std::fmt::Debug for Tolerance {
+impl std::fmt::Debug for ExposureHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Tolerance")
+        f.write_str("ExposureHandler")
     }
 }
 
@@ -84,14 +84,22 @@ impl Stamps {
         dir.check()?;
         let saved = Mutex::new(record.clone());
         let state = Mutex::new(State { record, ..State::default() });
-        Ok(Self { dir, process, state, saved, wake: Notify::new(), verdict: watch::Sender::new(None), tolerance: None })
+        Ok(Self {
+            dir,
+            process,
+            state,
+            saved,
+            wake: Notify::new(),
+            verdict: watch::Sender::new(None),
+            on_exposure: None,
+        })
     }
 
-    /// Passes the evidence of each exposure to `stays` first. If that returns true, the node keeps its links, and the
-    /// caller must see to it that it gives up its replicas later. `stays` must not block.
+    /// Reports each exposure of this node to `report`, which gets the evidence and must not block. If it returns true,
+    /// the node keeps its links. Otherwise the links close for good, and no further exposure is reported.
     #[must_use]
-    pub fn tolerating(self, stays: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
-        Self { tolerance: Some(Tolerance(Box::new(stays))), ..self }
+    pub fn on_exposure(self, report: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        Self { on_exposure: Some(ExposureHandler(Box::new(report))), ..self }
     }
 
     /// Makes the peers accept a node again. It must have durably given up all its replicas.
@@ -147,30 +155,43 @@ impl Stamps {
     pub(crate) fn check(&self, peer: NodeId, theirs: Option<&v1::Witness>) -> Result<(), Error> {
         let refusal = |message: String| Error::definite(Reason::WrongNode, message);
         let told = self.state.lock().record.told_to(peer);
-        let found = match theirs {
+        match theirs {
             // An image may include an older binary, which would not check itself.
             None if self.witness(peer).heard > 0 => {
                 return Err(refusal(format!("node {peer} runs an older release than its cluster; upgrade it")));
             }
             // A copy is out of date too, but healing it would replace the replicas of its original.
-            Some(theirs) if !theirs.duplicate.is_empty() => Some(Verdict::Duplicate(refusal(theirs.duplicate.clone()))),
+            Some(theirs) if !theirs.duplicate.is_empty() => {
+                self.conclude(|| Some(Verdict::Duplicate(refusal(theirs.duplicate.clone()))))
+            }
             Some(&v1::Witness { heard, .. }) if heard > told && guards::on(Guard::StampChecked) => {
                 self.state.lock().record.exposed_by = heard;
                 let evidence = format!(
                     "the log was restored from an older copy, or the disk lost synced writes: node {peer} has received \
                      stamp {heard}, but the last one in the log's directory is {told}"
                 );
-                let stays = self.tolerance.as_ref().is_some_and(|Tolerance(stays)| stays(&evidence));
-                (!stays).then(|| Verdict::Reverted(refusal(evidence)))
+                self.conclude(|| {
+                    let stays = self.on_exposure.as_ref().is_some_and(|ExposureHandler(report)| report(&evidence));
+                    (!stays).then(|| Verdict::Reverted(refusal(evidence)))
+                });
             }
-            Some(_) | None => None,
-        };
-        if let Some(found) = found {
-            self.verdict.send_if_modified(|known| known.is_none() && known.replace(found).is_none());
+            Some(_) | None => {}
         }
         match self.verdict.borrow().clone() {
             Some(Verdict::Reverted(error) | Verdict::Duplicate(error)) => Err(error),
             None => Ok(()),
         }
+    }
+
+    /// Sets the verdict to the result of `find`, unless there is one already. `find` runs under the verdict's lock, so a
+    /// node that is known to be a copy is never reported as restored.
+    fn conclude(&self, find: impl FnOnce() -> Option<Verdict>) {
+        self.verdict.send_if_modified(|known| {
+            if known.is_some() {
+                return false;
+            }
+            *known = find();
+            known.is_some()
+        });
     }
 }

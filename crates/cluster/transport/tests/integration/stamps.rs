@@ -29,13 +29,15 @@ impl Running {
     }
 
     async fn start_with(id: u64, log: &Path, allowed: impl Future<Output = ()> + Send + 'static) -> Self {
-        let stamps = Stamps::open(log, rand::random()).unwrap();
-        let node = TestNode::start_stamped(options(id, 1, id as u8, tuning()), Some(stamps)).await;
         let evidence = Arc::new(OnceLock::new());
-        let stop = CancellationToken::new();
         let reported = Arc::clone(&evidence);
-        let distrust = move |why: String| reported.set(why).unwrap();
-        let task = tokio::spawn(Arc::clone(&node.pool).exchange_stamps(allowed, distrust, stop.clone()));
+        let stamps = Stamps::open(log, rand::random()).unwrap().on_exposure(move |why| {
+            reported.set(why.to_owned()).unwrap();
+            false
+        });
+        let node = TestNode::start_stamped(options(id, 1, id as u8, tuning()), Some(stamps)).await;
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(Arc::clone(&node.pool).exchange_stamps(allowed, stop.clone()));
         Self { node, evidence, stop, task }
     }
 

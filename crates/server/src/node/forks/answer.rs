@@ -40,7 +40,7 @@ pub struct Answer {
     /// The term in which the replica has just proven that it leads.
     #[prost(uint64, optional, tag = "2")]
     pub proven_term: Option<u64>,
-    /// See [`super::Outdated`].
+    /// Whether the node was restored from an old image, and serves until its groups can spare it.
     #[prost(bool, tag = "3")]
     pub is_outdated: bool,
 }

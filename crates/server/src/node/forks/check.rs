@@ -19,9 +19,10 @@ use tokio::sync::watch;
 
 use super::answer::{self, Answer, PORT, Question};
 use super::excerpt::{Finding, Fingerprint};
+use crate::node::trust::table::{self, Fork, ReplicaVerdict};
 use crate::status::Nodes;
 
-/// Starts the reason for which a forked replica has stopped.
+/// The prefix of the reason with which a forked replica stops.
 pub const FORKED: &str = "its history has forked from the majority's: ";
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -40,7 +41,7 @@ pub struct ForkCheck {
     log: Arc<NodeLog>,
     peers: Arc<PeerPool>,
     nodes: Arc<Nodes>,
-    verdicts: Mutex<BTreeMap<NodeId, Verdict>>,
+    admissions: Mutex<BTreeMap<NodeId, Admission>>,
     /// Makes a leader's concurrent messages share one exchange.
     asking: tokio::sync::Mutex<()>,
     /// The evidence, once a majority has proven to have another timeline.
@@ -55,8 +56,9 @@ struct Sender {
     leads: bool,
 }
 
+/// The cached result of a comparison.
 #[derive(Clone)]
-struct Verdict {
+struct Admission {
     about: Sender,
     at: Instant,
     result: Result<(), String>,
@@ -64,8 +66,8 @@ struct Verdict {
 
 impl ForkCheck {
     pub fn new(group: Arc<Group>, log: Arc<NodeLog>, peers: Arc<PeerPool>, nodes: Arc<Nodes>) -> Self {
-        let (verdicts, asking, forked) = Default::default();
-        Self { group, log, peers, nodes, verdicts, asking, forked }
+        let (admissions, asking, forked) = Default::default();
+        Self { group, log, peers, nodes, admissions, asking, forked }
     }
 
     /// Completes with the evidence once the replica must stop. It refuses every leader and candidate from then on.
@@ -74,9 +76,15 @@ impl ForkCheck {
         found.expect("`self` keeps the channel open")
     }
 
-    /// Makes the replica stop as forked.
-    pub fn stop(&self, evidence: String) {
-        self.forked.send_replace(Some(evidence));
+    /// Decides what follows from `fork`, and stops the replica or reports the dispute. `why` describes the evidence.
+    pub fn report(&self, fork: Fork, why: &str) -> ReplicaVerdict {
+        let verdict = table::for_replica(fork);
+        match verdict {
+            ReplicaVerdict::Stop => _ = self.forked.send_replace(Some(why.to_owned())),
+            ReplicaVerdict::Dispute => self.nodes.repairs.forks.dispute(self.group.id(), why),
+            ReplicaVerdict::Refuse | ReplicaVerdict::CompareAgain => {}
+        }
+        verdict
     }
 
     /// Whether a replica on this node has stopped as forked, and has not been replaced yet.
@@ -107,12 +115,14 @@ impl ForkCheck {
             Some((Sender { node, term: proven_term?, leads: true }, log))
         });
         let Some((leader, theirs)) = leader else { return has_old_peer.then_some(Finding::Unproven) };
-        match answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await.compare(&theirs) {
-            Finding::Contradicts(at) => self.stop(differs(leader.node, at)),
-            Finding::Lacks(at) if self.must_have_committed(leader) => self.stop(lacks(leader.node, at)),
-            Finding::Lacks(_) => {}
+        let mine = answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await;
+        let why = match mine.compare(&theirs) {
+            Finding::Contradicts(at) => differs(leader.node, at),
+            Finding::Lacks(at) if self.must_have_committed(leader) => lacks(leader.node, at),
+            Finding::Lacks(_) => return None,
             finding @ (Finding::Agrees | Finding::Unproven) => return Some(finding),
-        }
+        };
+        self.report(Fork::Proven { has_majority: true }, &why);
         None
     }
 
@@ -175,19 +185,19 @@ impl ForkCheck {
             return Some(Err(evidence.clone()));
         }
         let connected = self.peers.inbound_age(sender.node).unwrap_or_default();
-        let known = self.verdicts.lock().get(&sender.node).cloned();
+        let known = self.admissions.lock().get(&sender.node).cloned();
         let is_admitted = match known {
-            Some(Verdict { about, at, result: Err(why) }) => {
+            Some(Admission { about, at, result: Err(why) }) => {
                 return (about == sender && at.elapsed() < REFUSAL_TTL).then_some(Err(why));
             }
-            Some(Verdict { about, at, .. }) if about == sender && at.elapsed() <= connected => true,
+            Some(Admission { about, at, .. }) if about == sender && at.elapsed() <= connected => true,
             Some(_) | None => self.group.last_contact().is_some_and(|silence| silence + SETTLED < connected),
         };
         (is_admitted && !has_evidence).then_some(Ok(()))
     }
 
     async fn examine_once(&self, sender: Sender, evidence: Option<String>) -> Result<(), String> {
-        // A candidate that does not answer must not hold up the leader.
+        // Only leaders take the lock, so that an unresponsive candidate cannot delay the leader's messages.
         let _alone = if sender.leads { Some(self.asking.lock().await) } else { None };
         if let Some(result) = self.recall(sender, evidence.is_some()) {
             return result;
@@ -202,7 +212,9 @@ impl ForkCheck {
             }
             Err(error) => return Err(format!("the logs cannot be compared yet: {error}")),
         };
-        self.verdicts.lock().insert(sender.node, Verdict { about: sender, at: Instant::now(), result: result.clone() });
+        self.admissions
+            .lock()
+            .insert(sender.node, Admission { about: sender, at: Instant::now(), result: result.clone() });
         result
     }
 
@@ -210,12 +222,11 @@ impl ForkCheck {
     /// not answer, or a fork is suspected but unproven.
     async fn examine(&self, sender: Sender, evidence: Option<String>) -> Result<Result<(), String>, String> {
         let node = sender.node;
-        let group = self.group.id();
         let committed = answer::committed(&self.group);
         let must_have_committed = self.must_have_committed(sender);
         let index = committed.map_or(0, |last| last.index);
         if self.group.raft().metrics().borrow_watched().last_log_index.is_none() && evidence.is_none() {
-            // Raft's metrics are also empty until its task has first run, and a leader may be faster.
+            // The log is empty, unless Raft has not published its metrics yet. In that case the store has applied entries.
             return if committed.is_none() { Ok(Ok(())) } else { Err("this replica is starting".to_owned()) };
         }
         let finding = match self.ask(node, index, false).await? {
@@ -224,26 +235,34 @@ impl ForkCheck {
             }
             None => Finding::Agrees,
         };
-        let proof = evidence.or(match finding {
+        let proof = evidence.or_else(|| match finding {
             Finding::Contradicts(at) => Some(differs(node, at)),
             Finding::Lacks(at) if must_have_committed => Some(lacks(node, at)),
-            // Such a candidate cannot win in a correct timeline, so a refusal delays no election.
-            Finding::Lacks(at) if !sender.leads => return Ok(Err(lacks(node, at))),
             Finding::Agrees | Finding::Unproven | Finding::Lacks(_) => None,
         });
-        let is_in_doubt = proof.is_none() && finding == Finding::Unproven && must_have_committed;
-        let doubt = if is_in_doubt { self.doubt(node, index).await? } else { None };
-        let Some(why) = proof.clone().or(doubt) else { return Ok(Ok(())) };
-        if sender.leads && self.ask(node, index, true).await?.is_some_and(|it| it.proven_term == Some(sender.term)) {
-            self.stop(why.clone());
-        } else if proof.is_some() {
-            self.nodes.repairs.forks.dispute(group, &why);
-        } else {
-            // Do not cache a verdict: the leadership proof may just have been slow. If the leader needs this replica
-            // for its majority, `MAX_UNASKED` ends the wait.
-            return Err(format!("{why}, and has not proven a majority"));
+        let (fork, why) = match (proof, finding) {
+            (Some(why), _) => (Fork::Proven { has_majority: self.has_majority(sender, index).await? }, why),
+            (None, Finding::Lacks(at)) if !sender.leads => (Fork::CandidateLacksEntry, lacks(node, at)),
+            (None, Finding::Unproven) if must_have_committed => {
+                let Some(why) = self.doubt(node, index).await? else { return Ok(Ok(())) };
+                (Fork::Suspected { has_majority: self.has_majority(sender, index).await? }, why)
+            }
+            (None, _) => return Ok(Ok(())),
+        };
+        match self.report(fork, &why) {
+            ReplicaVerdict::Stop | ReplicaVerdict::Dispute | ReplicaVerdict::Refuse => Ok(Err(why)),
+            // If the leader needs this replica for its majority, `MAX_UNASKED` ends the wait.
+            ReplicaVerdict::CompareAgain => Err(format!("{why}, and has not proven a majority")),
         }
-        Ok(Err(why))
+    }
+
+    /// Asks `sender` to prove that a majority still follows it in the term of its message.
+    async fn has_majority(&self, sender: Sender, committed: u64) -> Result<bool, String> {
+        if !sender.leads {
+            return Ok(false);
+        }
+        let answer = self.ask(sender.node, committed, true).await?;
+        Ok(answer.is_some_and(|answer| answer.proven_term == Some(sender.term)))
     }
 
     /// Returns a reason to suspect a fork: a connected voter was restored from an old disk image, or another replica on

@@ -3,8 +3,7 @@
 //! A node that was restored from an image can elect a leader that lacks committed entries. Raft assumes that this never
 //! happens: it would truncate them, or append after them. So [`check`] compares a replica's log with that of a leader or
 //! candidate before Raft sees the message, by the pure rules in [`excerpt`]. [`answer`] is the other side of that
-//! exchange. [`marks`] lets it work on purged logs, and [`outdated`] keeps the restored node serving while its groups
-//! need it.
+//! exchange. [`marks`] lets it work on purged logs, and the [table](super::trust::table) says what follows from a fork.
 //!
 //! # Invariants
 //!
@@ -15,10 +14,8 @@ mod answer;
 mod check;
 mod excerpt;
 mod marks;
-mod outdated;
 
 pub use answer::serve;
 pub use check::{FORKED, ForkCheck};
 pub use excerpt::Finding;
 pub use marks::mark_leaderships;
-pub use outdated::Outdated;

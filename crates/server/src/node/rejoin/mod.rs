@@ -1,4 +1,4 @@
-//! Opens the Raft log at a start, and replaces it if it is damaged, missing or [reverted](super::reversion).
+//! Opens the Raft log at a start, and replaces it if it is damaged, missing or [distrusted](super::trust).
 //!
 //! Such a node has forgotten votes and acknowledgements, so it gives up all of its replicas. It then starts as usual and
 //! reports them as stopped, and the planner replaces them.
@@ -8,7 +8,7 @@
 //! - Nothing changes until the evidence is proof or has lasted, and each of the node's groups can commit without it.
 //!   Until then, a late volume may arrive, and the operator can still put the log back or recover the cluster.
 //! - The log is examined once more after the cluster has answered. An I/O error is never evidence: the node exits.
-//! - The numbers that the node gives up come from the catalog, because its disk may not know them all.
+//! - The replica ids that the node gives up come from the catalog, because its disk may not know them all.
 
 mod survey;
 
@@ -24,19 +24,20 @@ use drover_guards::{self as guards, Guard, Place, crash_point};
 use drover_raftlog::{LogDir, LogError, NodeLog};
 use drover_seams::{blocking, is_simulated};
 use drover_transport::Stamps;
-use drover_types::healing::{Action, Finding, Grade, Subject, decide};
+use drover_types::healing::{Finding, Grade};
 use drover_types::{ClusterId, GroupId, ReplicaId};
 use futures::StreamExt;
 use survey::Survey;
 
-use super::reversion::OUTDATED;
+use super::trust::OUTDATED;
+use super::trust::table::{self, Cluster, StartVerdict};
 use super::{NodeError, OpenLog, Ports, duplicate, open_raftlog, seeds};
 use crate::lifecycle::Shutdown;
 use crate::listen::Incoming;
 use crate::status::Check;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The one kind of damage that an unmounted volume looks like.
+/// The evidence that an unmounted volume produces. The node acts on it only if the planner will replace its replicas.
 const MISSING: &str = "the Raft log of this node is missing";
 const ADVICE: &str = "nothing was changed. If files were only moved or unmounted, and there is no file REVERTED, put \
     them back. If a majority is lost for good, stop all nodes and use `drover recover` as \
@@ -71,14 +72,19 @@ pub(super) async fn open_log(
                 }
             }
         };
-        // Other evidence starts over. It is examined again at once, because one failed read can look like damage.
+        // If the evidence is new, start over and examine the log again at once. One failed read can look like damage.
         let Some((_, survey)) = before.replace((text.clone(), None)).filter(|(known, _)| *known == text) else {
             finding.clear();
             continue;
         };
         finding.observe(grade, started.elapsed());
-        let action = |is_dispensable| decide(Subject::ClosedLog { is_dispensable }, &finding);
-        if let (Action::GiveUpLog, Some(survey)) = (action(survey.is_some()), survey) {
+        let cluster = match survey {
+            Some(_) => Cluster::CanSpareNode,
+            None if seeds.is_empty() => Cluster::Unknown,
+            None => Cluster::MayNeedNode,
+        };
+        let verdict = table::at_start(&finding, cluster);
+        if let (StartVerdict::GiveUpLog, Some(survey)) = (verdict, survey) {
             let failed = NodeError::io("cannot replace the Raft log");
             blocking::here(|| give_up(data, survey, &text)).map_err(failed)?;
             let log = open_raftlog(config, data, opener()).await?;
@@ -86,15 +92,16 @@ pub(super) async fn open_log(
             tracing::warn!(evidence = %text, "this node gave up its replicas, and rejoins with an empty Raft log");
             return Ok(Some((log, LogDir::Unused)));
         }
-        if seeds.is_empty() && action(true) == Action::GiveUpLog {
+        if verdict == StartVerdict::Exit {
             return Err(alone(&text));
         }
-        // An attempt may read the whole log.
+        // Pause for longer after a slow attempt, which may have read the whole log.
         let pause = POLL_INTERVAL.max(began.elapsed() * 10);
         let surveying = async {
-            let taken = match action(true) {
-                Action::GiveUpLog => survey::take(ports.tls.dialer(), &seeds, data.identity(), text == MISSING).await,
-                _ => Err("the files may still come back".to_owned()),
+            let taken = if verdict == StartVerdict::AskCluster {
+                survey::take(ports.tls.dialer(), &seeds, data.identity(), text == MISSING).await
+            } else {
+                Err("the files may still come back".to_owned())
             };
             if let Err(obstacle) = &taken {
                 let message = format!("{text}; waiting to rejoin ({obstacle}); {ADVICE}");
@@ -154,7 +161,7 @@ pub(crate) fn find_damage(root: &Path, cluster: ClusterId) -> Result<Option<Evid
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(source) => return Err(NodeError::Io { what: "cannot read the REVERTED file", source }),
     }
-    // A first start writes these two after it has created the log.
+    // A first start writes these two files after it has created the log. Without them, no log is expected.
     let exists = |name| root.join(name).try_exists().map_err(failed);
     if !exists(offline::IDENTITY)? && !exists(offline::REPLICAS)? {
         return Ok(None);
@@ -183,7 +190,7 @@ fn inspect(root: &Path) -> Result<LogDir, LogError> {
 fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str) -> io::Result<()> {
     let entries = std::fs::read_dir(data.stores())?.collect::<io::Result<Vec<_>>>()?;
     let stores: BTreeSet<GroupId> = entries.iter().filter_map(|one| one.file_name().to_str()?.parse().ok()).collect();
-    // A link to an unmounted volume can take no new log, so fail before any change.
+    // Fail before any change if the log's path is a link to an unmounted volume, where no new log could be created.
     data.raftlog().metadata()?;
     log_reset::begin(data.root(), evidence)?;
     let untrusted = Untrusted::open(data.root())?;
@@ -191,10 +198,10 @@ fn give_up(data: &DataDir, Survey { mut fences, listed }: Survey, evidence: &str
     let is_fenced = guards::on(Guard::RejoinFencesNumbers);
     fences.retain(|group, _| is_fenced || stores.contains(group));
     for group in listed.into_iter().filter(|_| is_fenced).chain(stores) {
-        // Only a removed group has no fence, and its tombstone drops every number.
+        // Only a removed group has no fence. Any id will do for it, because its tombstone removes every replica.
         let replica = *fences.entry(group).or_insert(ReplicaId(1));
         untrusted.mark(group, replica, cause, evidence)?;
-        // A recovery would overlook a store in `groups/` once its record is gone.
+        // Move the store now. Once the replica's record is gone, a recovery would overlook it in `groups/`.
         untrusted.set_aside(group, replica)?;
         crash_point(Place::RejoinMarked);
     }

@@ -1,4 +1,4 @@
-//! Asks the cluster whether it can do without this node's replicas, and which numbers they may have had.
+//! Asks the cluster whether it can do without this node's replicas, and which replica ids they may have had.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The catalog's view of a node that has stopped taking part in its groups.
 #[derive(Default)]
 pub struct Survey {
-    /// For each group, a number that no past replica on the node exceeds, and that every future one does.
+    /// For each group, an id at or above that of every past replica on the node, and below that of every future one.
     pub fences: BTreeMap<GroupId, ReplicaId>,
     /// The groups that list the node.
     pub listed: Vec<GroupId>,
@@ -83,7 +83,8 @@ fn evaluate(me: NodeId, groups: &[v1::GroupInfo], nodes: &[v1::NodeStatus]) -> R
     if groups.is_empty() { Err("the catalog is not created yet".to_owned()) } else { Ok(survey) }
 }
 
-/// A damaged leader does not count, because this node may then have the last good copy.
+/// Checks that `group` can commit without this node. A damaged leader does not count, because this node may then have
+/// the last good copy.
 fn check_dispensable(me: NodeId, group: GroupId, nodes: &[v1::NodeStatus]) -> Result<(), String> {
     let needed = format!("group {group} has no majority without this node");
     let leader = leader_of(nodes.iter().filter(|node| node.node_id != me.0), group.0);

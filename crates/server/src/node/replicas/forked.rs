@@ -20,7 +20,8 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 
 use super::Replicas;
 use crate::node::forks::{FORKED, Finding, ForkCheck};
-use crate::node::{aside, catalog, reversion};
+use crate::node::trust::table::{Evidence, Fork, ReplicaVerdict};
+use crate::node::{aside, catalog};
 
 /// The pause between two attempts to set the files aside, or to reach the leader.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -36,8 +37,7 @@ impl Replicas {
         group.shutdown().await;
         // Schedule an immediate attempt to reopen the replica. That attempt sets the files aside.
         self.faults().stopped(id, replica, Some(Severity::Fatal), Some(Instant::now()));
-        // Restart the node if the catalog group has forked. Catalog caches accept only newer versions, and those from
-        // the losing timeline may be ahead of the cluster's.
+        // Report a forked catalog only once the marks are saved, or the next start would open the replica again.
         if id == GroupId::DEFAULT && !self.parts.untrusted.has_unsaved() {
             self.restart_for_catalog(&why);
         }
@@ -45,7 +45,7 @@ impl Replicas {
 
     fn restart_for_catalog(&self, why: &str) {
         let why = format!("its copy of the catalog is wrong, because {why}");
-        self.parts.reversion.restart(why, reversion::Cause::CatalogForked);
+        self.parts.reporter.report(Evidence::CatalogForked, &why);
     }
 
     /// Restarts a node that has cached the catalog of a lost timeline. A local replica of that timeline must stop first, or
@@ -73,7 +73,7 @@ impl Replicas {
         };
         let unknown = records.range(next_group..).filter(|(_, record)| record.state == RecordState::Held);
         for check in unknown.filter_map(|(group, _)| self.fork_check(*group)) {
-            check.stop("the cluster has lost the creation of its group".to_owned());
+            check.report(Fork::GroupUnknown, "the cluster has lost the creation of its group");
         }
     }
 
@@ -93,10 +93,8 @@ impl Replicas {
         let is_suspect = check.has_forked_sibling()
             || aside(move || !untrusted.forks().is_empty()).await
             || self.parts.nodes.all().await.iter().any(|node| node.is_outdated || !node.forks.is_empty());
-        if is_suspect {
-            check.stop("it has left its group, and a restored node may have made the group lose entries".to_owned());
-        }
-        !is_suspect
+        let why = "it has left its group, and a restored node may have made the group lose entries";
+        !is_suspect || check.report(Fork::SuspectedAtRemoval, why) != ReplicaVerdict::Stop
     }
 
     /// See [`ForkCheck::compare_with_leader`]. A replica that is absent or stopped has no log to compare, and agrees.

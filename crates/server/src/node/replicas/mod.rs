@@ -47,10 +47,10 @@ pub use transfer::Successors;
 
 use super::catalog::CatalogCaches;
 use super::endpoint::RpcTracker;
-use super::forks::{ForkCheck, Outdated};
+use super::forks::ForkCheck;
 use super::peers::PeerService;
-use super::reversion::Reversion;
 use super::supervisor::Supervisor;
+use super::trust::Reporter;
 use super::{NodeError, catalog, millis};
 use crate::planner::PlannerDriver;
 use crate::status::resources::sizing;
@@ -85,9 +85,8 @@ pub struct ReplicaParts {
     pub registered: tokio::sync::watch::Receiver<bool>,
     /// Runs on the leader of the default group.
     pub planner: Arc<PlannerDriver>,
-    /// Receives evidence that the data directory has lost entries.
-    pub reversion: Reversion,
-    pub outdated: Outdated,
+    /// Receives evidence that the disk was restored, or that the catalog has forked.
+    pub reporter: Reporter,
     pub time: TimeParts,
     /// Whether stores compact only during explicit flushes, for deterministic simulation.
     pub stores_in_step: bool,

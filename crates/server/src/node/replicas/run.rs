@@ -162,8 +162,7 @@ impl Replicas {
             Arc::clone(&self.parts.peers),
             self.disk.clone(),
             rpcs,
-            self.parts.reversion.clone(),
-            self.parts.outdated.clone(),
+            self.parts.reporter.clone(),
         );
         self.parts.service.deliver(id, record.id, Arc::new(endpoint));
         self.parts.directory.set(id, Replica::Running(Arc::clone(&group)));

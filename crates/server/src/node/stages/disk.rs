@@ -1,6 +1,5 @@
 //! Opens the Raft log and the node's own files, and checks that they belong to this node.
 
-use std::fs::File;
 use std::sync::Arc;
 
 use drover_config::Config;
@@ -9,23 +8,17 @@ use drover_datadir::disk::DiskWatch;
 use drover_datadir::untrusted::Untrusted;
 use drover_datadir::{DataDir, ReplicaRecords, StartRecord};
 use drover_raftlog::{LogDir, NodeLog};
-use drover_seams::files::Anchor;
-use drover_transport::{PeerIdentities, Stamps};
+use drover_transport::PeerIdentities;
 
 use super::Process;
 use crate::lifecycle::Shutdown;
 use crate::node::audit::Exporter;
-use crate::node::forks::Outdated;
-use crate::node::reversion::Reversion;
+use crate::node::trust::Trust;
 use crate::node::{NodeError, OpenLog, Ports, duplicate, identities, rejoin, replicas, seeds};
 
 /// The node's files, except the stores, which each replica opens.
 pub struct Disk {
     pub log: Arc<NodeLog>,
-    /// The log's directory. The handle stays valid if the directory is moved.
-    pub log_directory: Arc<File>,
-    /// The directory of the stores, as it was when the node started.
-    pub stores: Arc<Anchor>,
     pub records: Arc<ReplicaRecords>,
     /// The runtime state of the replicas in `records`.
     pub directory: Arc<GroupDirectory>,
@@ -34,8 +27,8 @@ pub struct Disk {
     /// Measures the free space until it is dropped.
     pub space: DiskWatch,
     pub audit: Option<Exporter>,
-    pub reversion: Reversion,
-    pub outdated: Outdated,
+    /// Stops the node if these files prove not to be its own.
+    pub trust: Trust,
     /// Holds the directory's lock, so it is dropped last.
     pub data: Arc<DataDir>,
 }
@@ -81,36 +74,10 @@ impl Disk {
         let records = Arc::new(data.replicas(replicas::founding(config), found)?);
         let directory = register_replicas(config, &records);
 
-        let stamps = Stamps::open(&data.raftlog(), process.identity.process)
-            .map_err(NodeError::io("cannot read raftlog/STAMPS"))?;
-        let stores = Anchor::open(&data.stores()).map_err(NodeError::io("cannot open the directory of the stores"))?;
-        let log_directory =
-            File::open(data.raftlog()).map_err(NodeError::io("cannot open the directory of the Raft log"))?;
-        // The stamps must be those of the log, and a volume that arrived after the first check must be this node's.
-        log.check_directory()
-            .map_err(|moved| NodeError::Io { what: "the Raft log has moved", source: moved.into() })?;
-        data.check_ownership()?;
-
-        let reversion = Reversion::default();
-        let outdated =
-            Outdated::load(data.root(), &directory).map_err(NodeError::io("cannot read the OUTDATED file"))?;
-        let tolerance = outdated.clone();
-        let stamps = stamps.tolerating(move |evidence| tolerance.stays(evidence));
+        let (trust, stamps) = Trust::open(&data, &log, &directory, process.identity.process)?;
         let known_peers = identities::open(&data.peers())?.with_stamps(stamps);
         let untrusted = Untrusted::open(data.root()).map_err(NodeError::io("cannot list the untrusted replicas"))?;
-        let disk = Self {
-            log,
-            log_directory: Arc::new(log_directory),
-            stores: Arc::new(stores),
-            records,
-            directory,
-            untrusted: Arc::new(untrusted),
-            space,
-            audit,
-            reversion,
-            outdated,
-            data,
-        };
+        let disk = Self { log, records, directory, untrusted: Arc::new(untrusted), space, audit, trust, data };
         Ok((disk, known_peers))
     }
 }

@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 
 use drover_datadir::{DataDir, Identity, identity_at};
 use drover_seams::files::{Anchor, Displaced};
-use drover_types::healing::{Action, Finding, Grade, Subject, decide};
+use drover_types::healing::{Finding, Grade};
 
-use super::reversion::{Cause, Reversion};
+use super::Reporter;
+use super::table::{Evidence, Occupant, Verdict};
+use crate::node::aside;
 use crate::status::Nodes;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -22,7 +24,7 @@ pub struct DirectoryMonitor {
     pub data: Arc<DataDir>,
     pub stores: Arc<Anchor>,
     pub nodes: Arc<Nodes>,
-    pub reversion: Reversion,
+    pub reporter: Reporter,
 }
 
 impl DirectoryMonitor {
@@ -31,10 +33,10 @@ impl DirectoryMonitor {
         let started = Instant::now();
         let mut stores = Finding::default();
         let mut has_owner = false;
-        while !self.reversion.is_reported() {
+        while !self.reporter.is_stopping() {
             tokio::time::sleep(POLL_INTERVAL).await;
             let this = Arc::clone(&self);
-            (stores, has_owner) = super::aside(move || {
+            (stores, has_owner) = aside(move || {
                 this.check_root();
                 this.check_stores(&mut stores, started.elapsed());
                 // Below the baseline, an older release may return, which takes an unknown file among the stores for an error.
@@ -49,23 +51,21 @@ impl DirectoryMonitor {
 
     fn check_root(&self) {
         let anchor = self.data.anchor();
-        let path = anchor.path().display();
-        let warning = match anchor.check() {
-            Ok(()) => None,
-            Err(displaced) => {
-                let found = identity_at(anchor.path());
-                if self.data.created() && found.is_some_and(|found| takes_precedence(&found, self.data.identity())) {
-                    let why = format!("{path} was empty at the start, and now holds the files of a node");
-                    return self.reversion.restart(why, Cause::Mounted);
-                }
-                Some(format!(
-                    "{path} no longer leads to its data directory ({}). It goes on with the directory that it opened, \
-                     but the next start will not find that; put it back",
-                    io::Error::from(displaced)
-                ))
-            }
+        let Err(displaced) = anchor.check() else {
+            return self.nodes.repairs.warn("directory", None);
         };
-        self.nodes.repairs.warn("directory", warning);
+        let path = anchor.path().display();
+        let occupant = occupant(identity_at(anchor.path()).as_ref(), self.data.identity());
+        let evidence = Evidence::RootDisplaced { was_empty: self.data.created(), occupant };
+        let restart_reason = format!("{path} was empty at the start, and now holds the files of a node");
+        if self.reporter.report(evidence, &restart_reason) == Verdict::Continue {
+            let warning = format!(
+                "{path} no longer leads to its data directory ({}). It goes on with the directory that it opened, but \
+                 the next start will not find that; put it back",
+                io::Error::from(displaced)
+            );
+            self.nodes.repairs.warn("directory", Some(warning));
+        }
     }
 
     fn check_stores(&self, finding: &mut Finding, now: Duration) {
@@ -73,22 +73,22 @@ impl DirectoryMonitor {
             finding.clear();
             return self.nodes.repairs.warn("stores", None);
         };
-        finding
-            .observe(if matches!(displaced, Displaced::Unreachable(_)) { Grade::Suspicion } else { Grade::Proof }, now);
+        let grade = if matches!(displaced, Displaced::Unreachable(_)) { Grade::Suspicion } else { Grade::Proof };
+        finding.observe(grade, now);
         let why = format!("the stores are away: {}: {}", self.stores.path().display(), io::Error::from(displaced));
-        match decide(Subject::Directory, finding) {
-            Action::Restart => self.reversion.restart(why, Cause::StoresMoved),
-            _ => self.nodes.repairs.warn("stores", Some(why)),
+        if self.reporter.report(Evidence::StoresDisplaced(*finding), &why) == Verdict::Continue {
+            self.nodes.repairs.warn("stores", Some(why));
         }
     }
 }
 
-/// Whether the node must restart with the identity `found`. It created the identity `own` on an empty mount point, and
-/// a volume was mounted there afterwards.
-///
-/// A node that founded a new cluster must restart, or it would report every stored key as absent. A node that joined
-/// the volume's cluster under a new id keeps running, because the planner may already have given it the old node's
-/// replicas and removed that node.
-fn takes_precedence(found: &Identity, own: &Identity) -> bool {
-    found.store != own.store && (found.cluster != own.cluster || found.node == own.node)
+/// Compares the identity that is now at the path of the data directory with the node's own.
+fn occupant(found: Option<&Identity>, own: &Identity) -> Occupant {
+    match found {
+        None => Occupant::Nothing,
+        Some(found) if found.store == own.store => Occupant::SameStore,
+        Some(found) if found.cluster != own.cluster => Occupant::OtherCluster,
+        Some(found) if found.node == own.node => Occupant::SameNode,
+        Some(_) => Occupant::OtherNode,
+    }
 }

@@ -21,8 +21,9 @@ use drover_types::healing::{Action, Finding, Grade, Subject, decide};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::purge;
-use super::reversion::{Cause, Reversion};
+use super::Reporter;
+use super::table::{Evidence, Verdict};
+use crate::node::{aside, purge, rejoin};
 use crate::status::{Nodes, index};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +35,9 @@ const REWRITE_ATTEMPTS: u32 = 5;
 /// The key of the warning in the node's status.
 const TOPIC: &str = "log";
 
+/// A log file that has failed its verification, with the value of [`NodeLog::rewrites`] when it was listed.
+pub type SuspectLogFile = Arc<Mutex<Option<(LogFile, u64)>>>;
+
 /// Watches one node's log.
 pub struct LogMonitor {
     pub log: Arc<NodeLog>,
@@ -41,9 +45,8 @@ pub struct LogMonitor {
     /// An open handle to the log's directory, which stays valid if the directory is moved.
     pub held: Arc<File>,
     pub nodes: Arc<Nodes>,
-    pub reversion: Reversion,
-    /// A file that has failed its verification, and [`NodeLog::rewrites`] when it was listed.
-    pub suspect: Mutex<Option<(LogFile, u64)>>,
+    pub reporter: Reporter,
+    pub suspect: SuspectLogFile,
 }
 
 impl LogMonitor {
@@ -52,28 +55,25 @@ impl LogMonitor {
         let started = Instant::now();
         let mut directory = Finding::default();
         let mut files = Finding::default();
-        let mut has_outdated_copies = false;
+        let mut has_new_id = false;
         loop {
             sleep(POLL_INTERVAL).await;
             if let Err(displaced) = self.aside(|this| this.log.check_directory()).await {
                 let grade = if matches!(displaced, Displaced::Deleted) { Grade::Proof } else { Grade::Suspicion };
                 // Give the log a new id, so that the next start rejects any copy at the old path. Writes still go to
                 // the moved files and the stamps do not advance, so nothing else would show that the copy lacks them.
-                has_outdated_copies = has_outdated_copies || self.aside(Self::outdate_copies).await.is_ok();
+                has_new_id = has_new_id || self.aside(Self::outdate_copies).await.is_ok();
                 directory.observe(grade, started.elapsed());
                 let why = describe(&self.data.raftlog(), &displaced.into(), grade);
-                match decide(Subject::LogDirectory, &directory) {
-                    Action::DistrustLog => return self.reversion.distrust(why),
-                    Action::Restart if has_outdated_copies => return self.reversion.restart(why, Cause::LogMoved),
-                    _ => self
-                        .nodes
-                        .repairs
-                        .warn(TOPIC, Some(format!("{why}; put it back, or the node stops in seconds"))),
+                let evidence = Evidence::LogDisplaced { finding: directory, has_new_id };
+                if self.reporter.report(evidence, &why) != Verdict::Continue {
+                    return;
                 }
+                self.nodes.repairs.warn(TOPIC, Some(format!("{why}; put it back, or the node stops in seconds")));
                 continue;
             }
             directory.clear();
-            has_outdated_copies = false;
+            has_new_id = false;
             let Err((grade, why)) = self.aside(Self::check_files).await else {
                 files.clear();
                 self.nodes.repairs.warn(TOPIC, None);
@@ -82,10 +82,10 @@ impl LogMonitor {
             files.observe(grade, started.elapsed());
             self.nodes.repairs.warn(TOPIC, Some(why.clone()));
             if decide(Subject::LogFile, &files) == Action::RewriteLog {
-                match self.rewrite(&why, grade).await {
-                    Action::DistrustLog => return self.reversion.distrust(why),
-                    _ => files.clear(),
+                if self.rewrite(&why, grade).await != Verdict::Continue {
+                    return;
                 }
+                files.clear();
             }
         }
     }
@@ -95,8 +95,8 @@ impl LogMonitor {
         log_reset::outdate_copies(self.data.root(), self.data.identity().cluster, &held)
     }
 
-    /// Purges and rewrites the log until that succeeds, or until the suspected files pass a check.
-    async fn rewrite(self: &Arc<Self>, why: &str, grade: Grade) -> Action {
+    /// Purges and rewrites the log until that succeeds, the suspected files pass a check, or the node must stop.
+    async fn rewrite(self: &Arc<Self>, why: &str, grade: Grade) -> Verdict {
         let started = Instant::now();
         let mut entries = Finding::default();
         let mut attempts = 0;
@@ -106,7 +106,7 @@ impl LogMonitor {
             let error = match self.aside(|this| this.log.rewrite()).await {
                 Ok(()) => {
                     tracing::warn!(%why, "rewrote the Raft log into new files; check the disk");
-                    return Action::RewriteLog;
+                    return Verdict::Continue;
                 }
                 Err(error) => error,
             };
@@ -118,12 +118,12 @@ impl LogMonitor {
             let is_final = attempts >= REWRITE_ATTEMPTS;
             entries.observe(if is_final { failure } else { failure.min(Grade::Suspicion) }, started.elapsed());
             self.nodes.repairs.warn(TOPIC, Some(format!("{why}; it cannot be rewritten yet: {error}")));
-            let action = decide(Subject::LiveEntries, &entries);
+            let verdict = self.reporter.report(Evidence::LogUnreadable(entries), why);
             let has_changed = move |this: &Self| {
                 this.log.check_directory().is_err() || (grade != Grade::Proof && this.check_files().is_ok())
             };
-            if action != Action::Retry || self.aside(has_changed).await {
-                return action;
+            if verdict != Verdict::Continue || self.aside(has_changed).await {
+                return verdict;
             }
             sleep(RETRY_DELAY).await;
         }
@@ -135,11 +135,11 @@ impl LogMonitor {
         let sending = self.nodes.local(false).await.snapshots;
         let mut is_complete = !unreadable.is_empty();
         for (id, replica) in self.nodes.view().directory.replicas() {
-            // A stopped replica purges when it opens again, and its entries go when it is replaced.
+            // Skip a stopped replica. Its entries are purged when it opens again, or deleted when it is replaced.
             let mut is_purged = false;
             if let Replica::Running(group) = replica {
                 let applied = index(*group.fsm().applied_log_id().borrow());
-                // A purge would make the receiver of a snapshot need another.
+                // Keep the followers' entries while a snapshot is in transit, or its receiver would need a second one.
                 let leaves_followers = unreadable.contains(&id) && sending.iter().all(|one| one.group_id != id.0);
                 let through = if leaves_followers { applied } else { purge::unneeded(&group, applied) };
                 is_purged = purge::flush_and_purge(&group, through).await && through == applied;
@@ -156,10 +156,10 @@ impl LogMonitor {
             (grade, describe(path, &error, grade))
         };
         if let Some(error) = self.log.failure().filter(|_| !self.log.has_stopped()) {
-            let found = super::rejoin::without_advice(&error);
+            let found = rejoin::without_advice(&error);
             return Err(failed(&self.data.raftlog(), io::Error::new(ErrorKind::InvalidData, found)));
         }
-        // The log stops listing a file before it deletes it.
+        // Ignore the failure of a file that was purged meanwhile. The log unlists a file before it deletes it.
         let unless_purged = |file: &LogFile, checked: io::Result<()>| match checked {
             Err(error) if self.log.files().iter().any(|one| one.path == file.path) => Err(failed(&file.path, error)),
             Ok(()) | Err(_) => Ok(()),
@@ -180,7 +180,7 @@ impl LogMonitor {
 
     async fn aside<T: Send + 'static>(self: &Arc<Self>, work: impl FnOnce(&Self) -> T + Send + 'static) -> T {
         let this = Arc::clone(self);
-        super::aside(move || work(&this)).await
+        aside(move || work(&this)).await
     }
 }
 
