@@ -1,4 +1,4 @@
-//! What the watchers of one range share.
+//! A *broadcast* is what the watchers of one range share, as in etcd's gRPC proxy.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};

@@ -1,5 +1,5 @@
-//! A node's broadcasts, and when each is refreshed. A refresh renews the broadcast's subscriptions, covers lost hints, and keeps
-//! its cursors ahead of garbage collection. A tick touches only the broadcasts that are due.
+//! A node's broadcasts, and when each is refreshed. A refresh renews the broadcast's subscriptions, covers lost hints,
+//! and keeps its cursors ahead of garbage collection. A tick touches only the broadcasts that are due.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

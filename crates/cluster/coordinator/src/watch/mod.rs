@@ -2,11 +2,12 @@
 //!
 //! # Model
 //!
-//! A [`Watcher`] is a cursor. When its consumer can take events and its `broadcast` has heard of a later timestamp, it runs
-//! a `round`: the range is cut into `parts`, each is read through the `link` to its group, and the results are merged
-//! into a `page`. Watchers of one broadcast that are at the same position share the round. The [`Hub`] raises the broadcasts'
-//! timestamps, on hints from the leaders and on a timer. A remote leader reads `ahead` and sends the page with its
-//! hint, so the round of a range in one group usually needs no call.
+//! A [`Watcher`] is a cursor, and the watchers of one range share a `broadcast`. When a watcher's consumer can take
+//! events and its broadcast has heard of a later timestamp, it runs a `round`: the range is cut into `parts`, each is
+//! read through the `link` to its group, and the results are merged into a `page`. Watchers of one broadcast that are at
+//! the same position share the round. The [`Hub`] raises the broadcasts' timestamps, on hints from the leaders and on a
+//! timer. A remote leader reads `ahead` and sends the page with its hint, so the round of a range in one group usually
+//! needs no call.
 //!
 //! # Invariants
 //!

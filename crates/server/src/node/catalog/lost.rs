@@ -1,8 +1,8 @@
 //! Finds out that the caches hold the catalog of a [lost timeline](crate::node::forks). They only move forward, so the
 //! node must then restart.
 //!
-//! Caches spread between nodes. So a node feeds no other while it suspects its own, and it delays its restart until the
-//! nodes that it has already fed suspect theirs.
+//! Caches spread between nodes. So a node withholds its caches while it suspects them. It also delays its restart until
+//! the nodes that have already copied them suspect theirs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -55,7 +55,8 @@ impl TimelineCheck {
         false
     }
 
-    /// Whether the audit log has lost the known event. That shows a fork even after the new timeline has overtaken the caches.
+    /// Whether the audit log has lost the known event. That shows a fork even after the new timeline has overtaken the
+    /// caches.
     async fn is_rewritten(&mut self, coordinator: &Coordinator, meta: &Meta) -> bool {
         let newer = match self.event.as_ref().map(|known| meta.next_audit.checked_sub(known.seq + 1)) {
             Some(None) => return true,

@@ -66,8 +66,15 @@ struct Admission {
 
 impl ForkCheck {
     pub fn new(group: Arc<Group>, log: Arc<NodeLog>, peers: Arc<PeerPool>, nodes: Arc<Nodes>) -> Self {
-        let (admissions, asking, forked) = Default::default();
-        Self { group, log, peers, nodes, admissions, asking, forked }
+        Self {
+            group,
+            log,
+            peers,
+            nodes,
+            admissions: Mutex::default(),
+            asking: tokio::sync::Mutex::default(),
+            forked: watch::Sender::new(None),
+        }
     }
 
     /// Completes with the evidence once the replica must stop. It refuses every leader and candidate from then on.
