@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
-use drover_fsm::watch::{LEASE_SWEEPS, Segment, WatchIndex};
+use drover_fsm::watch::{LEASE_SWEEPS, WalkResult, WatchIndex};
 use drover_fsm::{FsmHandle, SpanOutcome, Walk};
+use drover_mvcc::ScratchSpace;
 use drover_seams::blocking;
 use drover_types::watch::{SpanPage, SpanRead, Topic, WatchOp};
 use drover_types::{Error, NodeId, ReadReply, ReadSet, Reason, Timestamp};
@@ -23,6 +24,8 @@ pub const WATCH_LEASE: Duration = Duration::from_secs(20);
 const READ_AHEAD_TIMEOUT: Duration = Duration::from_millis(500);
 /// Long walks that run on a node at once.
 const MAX_WALKS: usize = 2;
+/// Scratch files may take the disk's spare space divided by this.
+const SCRATCH_DIVISOR: u64 = 4;
 
 type Hints = Vec<(Topic, Timestamp)>;
 type Pages = Vec<Result<SpanPage, Error>>;
@@ -35,12 +38,25 @@ pub struct WatchBudget {
     indexes: AtomicUsize,
     walking: Semaphore,
     walks: AtomicU64,
+    scratch: Arc<ScratchSpace>,
 }
 
 impl WatchBudget {
-    /// Creates a budget of `index_bytes`.
+    /// Creates a budget of `index_bytes`. Walks use no disk until [`WatchBudget::set_spare_disk`] allows it.
     pub fn new(index_bytes: usize) -> Arc<Self> {
-        Arc::new(Self { index_bytes, indexes: 0.into(), walking: Semaphore::new(MAX_WALKS), walks: 0.into() })
+        Arc::new(Self {
+            index_bytes,
+            indexes: 0.into(),
+            walking: Semaphore::new(MAX_WALKS),
+            walks: 0.into(),
+            scratch: ScratchSpace::new(0),
+        })
+    }
+
+    /// Limits the scratch files of walks, given the disk's free space and how much of it must stay free.
+    pub fn set_spare_disk(&self, free_bytes: u64, needed_bytes: u64) {
+        let spare_bytes = free_bytes.saturating_add(self.scratch.used_bytes()).saturating_sub(needed_bytes);
+        self.scratch.set_limit(spare_bytes / SCRATCH_DIVISOR);
     }
 
     /// The long walks that have started.
@@ -65,13 +81,13 @@ impl WatchBudget {
     }
 
     /// A walk that fails has no result. The next read of the span reports the cause.
-    async fn walk(&self, fsm: &FsmHandle, walk: &mut Walk) -> Option<Segment> {
+    async fn walk(&self, fsm: &FsmHandle, walk: &mut Walk) -> Option<WalkResult> {
         let _turn = self.walking.acquire().await.expect("the semaphore is never closed");
         self.walks.fetch_add(1, Relaxed);
-        while fsm.watch_index().is_watched(walk.interval()) {
+        while walk.is_wanted(fsm) {
             match blocking::here(|| walk.step(fsm)) {
                 Ok(None) => tokio::task::yield_now().await,
-                Ok(segment) => return segment,
+                Ok(result) => return result,
                 Err(error) => {
                     fsm.report_read_error(&error);
                     break;
@@ -149,7 +165,7 @@ impl Group {
         }
         let (keys, intervals) = read.work();
         // The results of all running walks fit into the half of the share that keeps them.
-        let outcomes = read_store(keys, intervals, || read.run(budget.share() / 2 / (MAX_WALKS + 1)));
+        let outcomes = read_store(keys, intervals, || read.run(budget.share() / 2 / (MAX_WALKS + 1), &budget.scratch));
         let pages = outcomes.into_iter().map(|outcome| {
             match outcome.map_err(|error| self.read_error(error))? {
                 SpanOutcome::Page(page) => return Ok(page),
@@ -161,14 +177,14 @@ impl Group {
         Ok(pages.collect())
     }
 
-    fn start_walk(&self, mut walk: Walk) -> Result<(), Error> {
+    fn start_walk(&self, mut walk: Box<Walk>) -> Result<(), Error> {
         let leadership = self.require_leader()?;
         let fsm = self.fsm.clone();
         let budget = Arc::clone(&self.options.watch);
         if fsm.watch_index().begin_walk(walk.interval()) {
             tokio::spawn(async move {
-                let segment = leadership.over.run_until_cancelled(budget.walk(&fsm, &mut walk)).await;
-                fsm.watch_index().end_walk(walk.interval(), segment.flatten());
+                let result = leadership.over.run_until_cancelled(budget.walk(&fsm, &mut walk)).await;
+                fsm.watch_index().end_walk(walk.interval(), result.flatten());
             });
         }
         Ok(())

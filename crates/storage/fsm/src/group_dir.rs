@@ -3,7 +3,7 @@
 //! ```text
 //! ACTIVE            format version (1), live store number (0 if there is none yet), XXH3-64 of the preceding text
 //! store-N/          a store; startup removes all but the live one
-//! snapshots/N/      checkpoints being sent; startup removes them all
+//! snapshots/N/      checkpoints being sent; startup removes them all. Nameless scratch files are created beside them
 //! tables/           the table files that log entries name; since cluster version 0.4
 //! ```
 //!
@@ -123,7 +123,12 @@ impl GroupDir {
     /// Returns an unused path for a checkpoint, on the same file system as the store.
     pub fn snapshot_path(&self) -> PathBuf {
         let number = self.next_snapshot.fetch_add(1, Ordering::Relaxed);
-        self.root.join(SNAPSHOTS).join(number.to_string())
+        self.temporary_dir().join(number.to_string())
+    }
+
+    /// Returns the directory that startup empties.
+    pub fn temporary_dir(&self) -> PathBuf {
+        self.root.join(SNAPSHOTS)
     }
 
     /// Durably installs a verified checkpoint as the live store and opens it. `live` stays usable until its last

@@ -1,5 +1,5 @@
 //! Tells the replicas which nodes are away, so that they keep their logs for them until `dead_after`, and whether the
-//! node has the disk space and the memory for that.
+//! node has the disk space and the memory for that. Also tells their watches how much disk space is spare.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -42,6 +42,7 @@ impl Replicas {
                 !self.has_short_log && disk.has_space(needed.saturating_add(disk.used_bytes / SPARE_DIVISOR));
             *self.options.presence.lock() = may_grow.then_some(Presence { connected, dead });
             self.options.is_out_of_log_space.store(!disk.has_space(needed), Ordering::Relaxed);
+            self.options.watch.set_spare_disk(disk.free_bytes, disk.reserve_bytes.saturating_add(needed));
             let max_entries = self.parts.log.entries_per_group_within(self.log_index_bytes);
             self.options.max_held_entries.store(max_entries, Ordering::Relaxed);
             tokio::time::sleep(POLL_INTERVAL).await;

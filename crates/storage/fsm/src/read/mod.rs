@@ -11,6 +11,7 @@
 //!   because compaction filters ignore RocksDB snapshots.
 
 mod changes;
+mod found;
 mod keyspace;
 mod maintenance;
 mod moving;

@@ -1,6 +1,9 @@
 //! Reads the events of watched spans. A span is resolved up to a timestamp exactly if a scan at it would succeed.
 
+use std::sync::Arc;
+
 use drover_guards::{self as guards, Guard};
+use drover_mvcc::{ScratchDir, ScratchSpace};
 use drover_types::watch::{Event, Position, SpanPage, SpanRead};
 use drover_types::{Error, LogicalKey, NodeId, Reason, Timestamp};
 
@@ -9,7 +12,7 @@ use crate::cell::View;
 use crate::error::ReadError;
 use crate::gate::conditions::live;
 use crate::handle::FsmHandle;
-use crate::watch::{Listing, Segment};
+use crate::watch::{Listing, Segment, WalkResult};
 
 /// A span within these limits is faster to walk than to find among all recent writes.
 const TINY_SPAN_ROWS: u64 = 16;
@@ -17,6 +20,8 @@ const TINY_SPAN_BYTES: u64 = 64 << 10;
 /// A walk within these limits is part of the read.
 const SHORT_WALK_ROWS: u64 = 256;
 const SHORT_WALK_BYTES: u64 = 1 << 20;
+/// A short walk may read this many recent writes although it cannot keep them all. The next one reads the rest again.
+const MAX_REREAD_ROWS: u64 = 32_768;
 
 /// The result of reading one span.
 #[derive(Debug)]
@@ -24,7 +29,7 @@ pub enum SpanOutcome {
     /// The events.
     Page(SpanPage),
     /// The caller should run this walk, give its result to the index, and read again.
-    NeedWalk(Walk),
+    NeedWalk(Box<Walk>),
     /// Another caller is walking the span.
     Walking,
 }
@@ -50,24 +55,20 @@ impl FsmHandle {
 }
 
 impl WatchRead<'_> {
-    /// The numbers of keys and of intervals that [`WatchRead::run`] reads from the store.
+    /// The numbers of keys and of intervals that [`WatchRead::run`] reads. A scratch file counts as an interval.
     pub fn work(&self) -> (usize, usize) {
         let lock_scans = if self.view.state.locks > 0 { self.spans.len() } else { 0 };
         self.listings.iter().flatten().fold((0, lock_scans), |(keys, intervals), (listing, _)| match listing {
             Listing::Known(segment) => (keys + segment.positions.len(), intervals),
             Listing::Walking => (keys, intervals),
-            Listing::Unknown => (keys, intervals + 1),
+            Listing::Spilled(_) | Listing::Unknown => (keys, intervals + 1),
         })
     }
 
-    /// Reads each span. A walk that it returns keeps up to `walk_bytes`.
-    pub fn run(mut self, walk_bytes: usize) -> Vec<Result<SpanOutcome, ReadError>> {
+    /// Reads each span. A walk that it returns keeps up to `walk_bytes` in memory, and the rest in `scratch`.
+    pub fn run(mut self, walk_bytes: usize, scratch: &Arc<ScratchSpace>) -> Vec<Result<SpanOutcome, ReadError>> {
         let listings = std::mem::take(&mut self.listings);
-        let outcomes = self.spans.iter().zip(listings).map(|(span, subscribed)| {
-            let (listing, newest) = subscribed?;
-            self.span(span, listing, newest, walk_bytes)
-        });
-        outcomes.collect()
+        self.spans.iter().zip(listings).map(|(span, listing)| self.span(span, listing?, walk_bytes, scratch)).collect()
     }
 
     fn span(
@@ -76,18 +77,32 @@ impl WatchRead<'_> {
         listing: Listing,
         newest: Timestamp,
         walk_bytes: usize,
+        scratch: &Arc<ScratchSpace>,
     ) -> Result<SpanOutcome, ReadError> {
         let admitted = Admitted::check(&self.view, &read.interval, Some(read.observed), None)?;
         if read.from.ts <= read.through && guards::on(Guard::WatchWaitsForLocks) {
             admitted.interval_unlocked(read.through)?;
         }
+        let need_walk = |dir| SpanOutcome::NeedWalk(Box::new(Walk::new(read, walk_bytes, dir)));
         let segment = match listing {
             Listing::Known(segment) => segment,
+            Listing::Spilled(spilled) => match spilled.list(read) {
+                Ok(segment) => segment,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to read a scratch file; no event is lost, but its walk repeats");
+                    self.fsm.watch_index().discard(&read.interval, &spilled);
+                    // A walk in memory advances the reader even if every file fails.
+                    return Ok(need_walk(None));
+                }
+            },
             Listing::Walking => return Ok(SpanOutcome::Walking),
             Listing::Unknown => match self.short_walk(read, walk_bytes)? {
                 Some(segment) => segment,
                 // Start over, so that a queued walk holds no positions.
-                None => return Ok(SpanOutcome::NeedWalk(Walk::new(read, walk_bytes))),
+                None => {
+                    let dir = ScratchDir { space: Arc::clone(scratch), path: self.fsm.shared.dir.temporary_dir() };
+                    return Ok(need_walk(Some(dir)));
+                }
             },
         };
         // The list is complete, so only its versions must still be kept. An idle watch survives any safe point.
@@ -101,17 +116,21 @@ impl WatchRead<'_> {
     }
 
     fn short_walk(&self, read: &SpanRead, walk_bytes: usize) -> Result<Option<Segment>, ReadError> {
-        let mut walk = Walk::new(read, walk_bytes.min(SHORT_WALK_BYTES as usize));
+        let mut walk = Walk::new(read, walk_bytes.min(SHORT_WALK_BYTES as usize), None);
         if let Some(segment) = walk.step_in(self.fsm, &self.view, TINY_SPAN_ROWS, TINY_SPAN_BYTES)? {
             return Ok(Some(segment));
         }
         walk.list_recent(&self.view)?;
         let segment = walk.step_in(self.fsm, &self.view, SHORT_WALK_ROWS, SHORT_WALK_BYTES)?;
+        let is_partial = segment.as_ref().is_some_and(|segment| segment.end < Position::after(read.through));
+        if is_partial && walk.visited_rows() > MAX_REREAD_ROWS {
+            return Ok(None);
+        }
         // The events may take many pages.
         if let Some(segment) = segment.as_ref().filter(|segment| segment.positions.len() as u64 > TINY_SPAN_ROWS)
             && self.fsm.watch_index().begin_walk(&read.interval)
         {
-            self.fsm.watch_index().end_walk(&read.interval, Some(segment.clone()));
+            self.fsm.watch_index().end_walk(&read.interval, Some(WalkResult::InMemory(segment.clone())));
         }
         Ok(segment)
     }

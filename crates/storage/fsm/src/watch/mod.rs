@@ -4,18 +4,22 @@
 //!
 //! The store is ordered by key, and a watch needs the order of time. For each span that a node has read recently, the
 //! index lists the positions of new versions, and collects hints for the nodes that subscribe to it. Older positions
-//! come from the store's list of recent writes, or from a walk of the span (`read/walk.rs`).
+//! come from the store's list of recent writes, or from a walk of the span (`read/walk.rs`). The index keeps
+//! the results of walks, small ones in memory and large ones in scratch files.
 //!
 //! # Invariants
 //!
 //! - Apply never reads the index. Losing any of it costs only time.
+//! - No file is read, written or closed under the index's lock, which apply needs.
 //! - A batch is indexed before it is written, and a reader takes its view before it consults the index. So the index
 //!   lists every version of that view above a span's `complete_after`.
 
 mod span_table;
 mod spans;
+mod spilled;
 mod walked;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
@@ -26,9 +30,19 @@ use parking_lot::Mutex;
 use spans::Spans;
 pub use spans::{LEASE_SWEEPS, Segment};
 pub(crate) use spans::{Listing, position_bytes};
+pub use spilled::{SPILLED_SWEEPS, SpilledSegment};
 use tokio::sync::Notify;
 
 use crate::state::OwnedInterval;
+
+/// What a walk has found.
+#[derive(Debug)]
+pub enum WalkResult {
+    /// Few positions, or those that fit when the disk was unavailable.
+    InMemory(Segment),
+    /// Any number of positions.
+    Spilled(Arc<SpilledSegment>),
+}
 
 /// The index of one replica.
 #[derive(Default)]
@@ -87,13 +101,18 @@ impl WatchIndex {
     }
 
     /// Keeps the result of a walk, if it has one.
-    pub fn end_walk(&self, interval: &Interval, segment: Option<Segment>) {
-        self.spans.lock().end_walk(interval, segment);
+    pub fn end_walk(&self, interval: &Interval, result: Option<WalkResult>) {
+        self.spans.lock().end_walk(interval, result);
     }
 
-    /// Whether a node still subscribes to the span.
-    pub fn is_watched(&self, interval: &Interval) -> bool {
-        self.spans.lock().contains(interval)
+    /// Forgets a result whose file has failed.
+    pub(crate) fn discard(&self, interval: &Interval, segment: &Arc<SpilledSegment>) {
+        self.spans.lock().discard(interval, segment);
+    }
+
+    /// The number of sweeps for which the span has had no subscriber, or `None` if it is not indexed.
+    pub(crate) fn idle_sweeps(&self, interval: &Interval) -> Option<u32> {
+        self.spans.lock().idle_sweeps(interval)
     }
 
     /// Waits for the hints of `node`, and takes them. Returns none if the node calls again, because it has then given
@@ -124,7 +143,8 @@ impl WatchIndex {
         self.is_active.load(SeqCst) && !self.is_swept.swap(true, SeqCst)
     }
 
-    /// Ends the subscriptions that were not renewed for [`LEASE_SWEEPS`] calls. Returns false once none is left.
+    /// Ends the subscriptions that were not renewed for [`LEASE_SWEEPS`] calls. A span with a walk or a scratch file
+    /// stays for up to [`SPILLED_SWEEPS`] more. Returns false once no span is left.
     pub fn sweep(&self) -> bool {
         let mut spans = self.spans.lock();
         let is_active = spans.sweep();

@@ -2,13 +2,16 @@
 //! half is for the results of walks.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_types::watch::{EVENT_OVERHEAD_BYTES, Position, SpanRead, Topic};
 use drover_types::{CatalogVersion, Error, Interval, NodeId, Reason, Timestamp};
 
+use super::WalkResult;
 use super::span_table::{SpanId, SpanTable};
+use super::spilled::{SPILLED_SWEEPS, Spilled, SpilledSegment};
 use super::walked::Walked;
 
 /// The number of sweeps that a subscription survives without a read.
@@ -41,16 +44,16 @@ pub struct Segment {
 
 impl Segment {
     /// The positions that `read` may have room for. `known` lists all from its lower bound up to `end`.
-    fn cut<'a>(read: &SpanRead, known: impl Iterator<Item = &'a Position>, end: Position) -> Self {
+    pub(super) fn cut(read: &SpanRead, known: impl Iterator<Item = Position>, end: Position) -> Self {
         let mut positions = Vec::new();
         let mut bytes = 0;
         let from = read.from.clone();
-        for position in known.take_while(|position| **position < end) {
+        for position in known.take_while(|position| *position < end) {
             if bytes > read.max_bytes || positions.len() == MAX_LISTED {
-                return Self { from, end: position.clone(), positions };
+                return Self { from, end: position, positions };
             }
             bytes += position.key.len() + EVENT_OVERHEAD_BYTES;
-            positions.push(position.clone());
+            positions.push(position);
         }
         Self { from, end, positions }
     }
@@ -70,6 +73,8 @@ impl Segment {
 /// What the index knows of a read's first positions.
 pub(crate) enum Listing {
     Known(Segment),
+    /// They are in a file.
+    Spilled(Arc<SpilledSegment>),
     /// Nothing, but a walk of the span is running.
     Walking,
     Unknown,
@@ -93,7 +98,10 @@ struct Span {
     complete_after: Timestamp,
     recent: BTreeSet<Position>,
     is_walking: bool,
+    spilled: Spilled,
     subscribers: Vec<Subscriber>,
+    /// The number of sweeps that have found no subscriber, since there last was one.
+    idle_sweeps: u32,
     own_bytes: usize,
 }
 
@@ -103,20 +111,34 @@ impl Span {
         self.recent.last().map_or(self.complete_after, |last| last.ts.max(self.complete_after))
     }
 
-    fn list(&self, read: &SpanRead, walked: Option<&Segment>) -> Listing {
+    fn list(&mut self, read: &SpanRead, walked: Option<&Segment>) -> Listing {
         let from = &read.from;
+        let spilled = self.spilled.read(from);
         let end = Position::after(read.through);
         if *from >= end || from.ts > self.complete_after || !guards::on(Guard::WatchIndexComplete) {
-            return Listing::Known(Segment::cut(read, self.recent.range(from..), end));
+            return Listing::Known(Segment::cut(read, self.recent.range(from..).cloned(), end));
         }
-        match walked {
-            Some(Segment { positions, end: walked_to, .. }) => {
+        match (walked, spilled) {
+            (Some(Segment { positions, end: walked_to, .. }), _) => {
                 let rest = &positions[positions.partition_point(|position| position < from)..];
-                Listing::Known(Segment::cut(read, rest.iter(), end.min(walked_to.clone())))
+                Listing::Known(Segment::cut(read, rest.iter().cloned(), end.min(walked_to.clone())))
             }
-            None if self.is_walking => Listing::Walking,
-            None => Listing::Unknown,
+            (None, Some(spilled)) => Listing::Spilled(spilled),
+            (None, None) if self.is_walking => Listing::Walking,
+            (None, None) => Listing::Unknown,
         }
+    }
+
+    /// Ages the subscriptions and the files. Returns whether the span is still needed.
+    fn sweep(&mut self) -> bool {
+        self.subscribers.iter_mut().for_each(|subscriber| subscriber.age += 1);
+        self.subscribers.retain(|subscriber| subscriber.age <= LEASE_SWEEPS);
+        self.spilled.sweep();
+        if !self.subscribers.is_empty() {
+            return true;
+        }
+        self.idle_sweeps += 1;
+        self.idle_sweeps <= SPILLED_SWEEPS && (self.is_walking || !self.spilled.is_empty())
     }
 }
 
@@ -156,12 +178,14 @@ impl Spans {
         let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
         if span.acquired.replace(acquired) != Some(acquired) {
             span.complete_after = span.complete_after.max(start);
+            span.spilled = Spilled::default();
             self.walked.remove(id);
         }
         if let Some(node) = node {
             let SpanRead { topic, observed, previous, .. } = *read;
             span.subscribers.retain(|subscriber| (subscriber.node, subscriber.topic) != (node, topic));
             span.subscribers.push(Subscriber { node, topic, observed, previous, age: 0 });
+            span.idle_sweeps = 0;
         }
         Ok((span.list(read, self.walked.read(id, &read.from)), span.newest()))
     }
@@ -177,8 +201,17 @@ impl Spans {
         let id = SpanId(self.last_id);
         let interval = interval.detached();
         self.table.insert(interval.clone(), id);
-        let (acquired, complete_after, recent, is_walking, subscribers) = Default::default();
-        let span = Span { interval, acquired, complete_after, recent, is_walking, subscribers, own_bytes };
+        let span = Span {
+            interval,
+            acquired: None,
+            complete_after: Timestamp::ZERO,
+            recent: BTreeSet::new(),
+            is_walking: false,
+            spilled: Spilled::default(),
+            subscribers: Vec::new(),
+            idle_sweeps: 0,
+            own_bytes,
+        };
         self.spans.insert(id, span);
         Ok(id)
     }
@@ -230,8 +263,8 @@ impl Spans {
         self.walked.shrink_to(self.limit_bytes / 2);
     }
 
-    pub(super) fn contains(&self, interval: &Interval) -> bool {
-        self.table.get(interval).is_some()
+    pub(super) fn idle_sweeps(&self, interval: &Interval) -> Option<u32> {
+        Some(self.spans.get(&self.table.get(interval)?)?.idle_sweeps)
     }
 
     pub(super) fn begin_walk(&mut self, interval: &Interval) -> bool {
@@ -239,13 +272,23 @@ impl Spans {
         span.is_some_and(|span| !std::mem::replace(&mut span.is_walking, true))
     }
 
-    pub(super) fn end_walk(&mut self, interval: &Interval, segment: Option<Segment>) {
+    pub(super) fn end_walk(&mut self, interval: &Interval, result: Option<WalkResult>) {
         let Some(id) = self.table.get(interval) else { return };
         let span = self.spans.get_mut(&id).expect("the table lists only existing spans");
         span.is_walking = false;
-        if let Some(segment) = segment {
-            self.walked.insert(id, segment);
-            self.evict();
+        match result {
+            Some(WalkResult::InMemory(segment)) => {
+                self.walked.insert(id, segment);
+                self.evict();
+            }
+            Some(WalkResult::Spilled(segment)) => span.spilled.insert(segment),
+            None => {}
+        }
+    }
+
+    pub(super) fn discard(&mut self, interval: &Interval, segment: &Arc<SpilledSegment>) {
+        if let Some(span) = self.table.get(interval).and_then(|id| self.spans.get_mut(&id)) {
+            span.spilled.remove(segment);
         }
     }
 
@@ -286,14 +329,13 @@ impl Spans {
         let before = self.spans.len();
         self.walked.sweep();
         self.spans.retain(|id, span| {
-            span.subscribers.iter_mut().for_each(|subscriber| subscriber.age += 1);
-            span.subscribers.retain(|subscriber| subscriber.age <= LEASE_SWEEPS);
-            if span.subscribers.is_empty() {
+            let is_needed = span.sweep();
+            if !is_needed {
                 self.span_bytes -= span.own_bytes;
                 self.recent_bytes -= span.recent.iter().map(position_bytes).sum::<usize>();
                 self.walked.remove(*id);
             }
-            !span.subscribers.is_empty()
+            is_needed
         });
         if self.spans.len() < before {
             let exists = |id: &SpanId| self.spans.contains_key(id);

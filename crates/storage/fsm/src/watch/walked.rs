@@ -1,4 +1,4 @@
-//! Caches the results of store scans (*walks*) until a lagging watch reads them.
+//! Caches the results of store scans (*walks*) in memory until a lagging watch reads them.
 //!
 //! A watch advances only when all its parts can be read at once, so evicting one part's result to fit another's could
 //! livelock. Under memory pressure, results are therefore truncated instead, down to one position each. A result is

@@ -4,6 +4,7 @@
 
 mod apply;
 mod atomic;
+mod backlog;
 mod catalog;
 mod changes;
 mod comparison;

@@ -1,7 +1,10 @@
-//! The watch index, walks, and reads of events.
+//! The watch index, walks, and reads of events. These walks have no disk space; see `backlog` for those that do.
+
+use std::sync::Arc;
 
 use drover_fsm::watch::LEASE_SWEEPS;
 use drover_fsm::{Command, FsmHandle, ReadError, SpanOutcome};
+use drover_mvcc::ScratchSpace;
 use drover_types::watch::{Position, SpanRead, Topic};
 use drover_types::{ChangesQuery, NodeId, Reason};
 use futures::FutureExt;
@@ -9,19 +12,23 @@ use openraft::storage::RaftStateMachine;
 
 use crate::support::*;
 
-const NODE: NodeId = NodeId(1);
+pub const NODE: NodeId = NodeId(1);
 /// Holds about 150 positions.
 const WALK_BYTES: usize = 20_000;
 
-fn span(start: &str, end: &str, after: u64, through: u64) -> SpanRead {
+pub fn span(start: &str, end: &str, after: u64, through: u64) -> SpanRead {
     let interval = interval(start, end);
     let from = Position::after(ts(after));
     let through = ts(through);
     SpanRead { interval, observed: V1.unwrap(), topic: Topic(7), from, through, previous: true, max_bytes: 5_000 }
 }
 
+fn no_disk() -> Arc<ScratchSpace> {
+    ScratchSpace::new(0)
+}
+
 fn read(fsm: &FsmHandle, span: &SpanRead) -> Result<SpanOutcome, ReadError> {
-    fsm.watch(Some(NODE), std::slice::from_ref(span)).run(WALK_BYTES).remove(0)
+    fsm.watch(Some(NODE), std::slice::from_ref(span)).run(WALK_BYTES, &no_disk()).remove(0)
 }
 
 /// Checks the events of `span` against the stored versions, and returns the number of long walks.
@@ -45,8 +52,8 @@ fn check(fsm: &FsmHandle, mut span: SpanRead) -> usize {
                     fsm.watch_index().begin_walk(walk.interval()) && !fsm.watch_index().begin_walk(walk.interval())
                 );
                 std::assert_matches!(read(fsm, &span), Ok(SpanOutcome::Walking));
-                let segment = std::iter::repeat_with(|| walk.step(fsm).unwrap()).flatten().next();
-                fsm.watch_index().end_walk(walk.interval(), segment);
+                let result = std::iter::repeat_with(|| walk.step(fsm).unwrap()).flatten().next();
+                fsm.watch_index().end_walk(walk.interval(), result);
             }
             SpanOutcome::Walking => panic!("no walk is running"),
         }
@@ -57,7 +64,7 @@ fn check(fsm: &FsmHandle, mut span: SpanRead) -> usize {
 }
 
 /// Writes a version at each timestamp, to keys in both shards.
-async fn fill(machine: &mut Machine, timestamps: std::ops::Range<u64>) {
+pub async fn fill(machine: &mut Machine, timestamps: std::ops::Range<u64>) {
     let writes = timestamps.map(|now| {
         let name = format!("{}{}", ["b", "l", "n"][now as usize % 3], now * 7 % 400);
         at(now, if now % 5 == 0 { delete(&name) } else { put(&name, &now.to_string()) })
@@ -66,11 +73,11 @@ async fn fill(machine: &mut Machine, timestamps: std::ops::Range<u64>) {
 }
 
 /// Makes the store treat its versions as those from before a restart, which only a walk finds.
-fn forget_recent_writes(fsm: &FsmHandle) {
+pub fn forget_recent_writes(fsm: &FsmHandle) {
     fsm.store().set_opened_at(fsm.state().max_commit_ts);
 }
 
-fn is_too_old<T>(result: Result<T, ReadError>) -> bool {
+pub fn is_too_old<T>(result: Result<T, ReadError>) -> bool {
     matches!(result, Err(ReadError::Failed(error)) if error.reason == Reason::SnapshotTooOld)
 }
 
@@ -144,7 +151,7 @@ async fn garbage_collection_ends_a_watch_only_if_it_may_hide_an_event() {
     let overtaken = fsm.watch(Some(NODE), &spans);
     machine.command(Command::AdvanceSafePoint(ts(800))).await;
     fsm.store().compact().unwrap();
-    let [written, idle] = overtaken.run(WALK_BYTES).try_into().unwrap();
+    let [written, idle] = overtaken.run(WALK_BYTES, &no_disk()).try_into().unwrap();
     assert!(is_too_old(written) && is_too_old(walk.step(&fsm)));
     std::assert_matches!(idle, Ok(SpanOutcome::Page(page)) if page.next == Position::after(ts(900)));
     assert!(is_too_old(read(&fsm, &span("x", "y", 799, 900))));
@@ -167,8 +174,8 @@ async fn all_parts_of_a_watch_become_readable_at_once_in_an_index_of_any_size() 
             // A walk may cut an older result before its reader's position, but not one that starts there.
             for part in parts.iter().chain(&behind).cycle().take(3 * 6) {
                 if let SpanOutcome::NeedWalk(mut walk) = read(&fsm, part).unwrap() {
-                    let segment = std::iter::repeat_with(|| walk.step(&fsm).unwrap()).flatten().next();
-                    fsm.watch_index().end_walk(walk.interval(), segment);
+                    let result = std::iter::repeat_with(|| walk.step(&fsm).unwrap()).flatten().next();
+                    fsm.watch_index().end_walk(walk.interval(), result);
                     walks += 1;
                 }
             }
@@ -219,7 +226,7 @@ async fn reads_ahead_follow_each_other_and_renew_no_subscription() {
         fill(&mut machine, after + 1..after + 10).await;
         let reads = index.take_reads(NODE);
         assert_eq!(reads, [SpanRead { max_bytes: 64 << 10, ..span("b", "c", after, after + 9) }]);
-        let outcome = fsm.watch(None, &reads).run(WALK_BYTES).remove(0);
+        let outcome = fsm.watch(None, &reads).run(WALK_BYTES, &no_disk()).remove(0);
         std::assert_matches!(outcome, Ok(SpanOutcome::Page(page)) if page.events.len() == 3);
         assert!(index.take_reads(NODE).is_empty());
         assert_eq!(index.sweep(), sweeps < LEASE_SWEEPS);

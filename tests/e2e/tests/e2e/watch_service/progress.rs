@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use drover_testkit::cluster::Split;
+use futures::StreamExt;
 
 use super::*;
 
@@ -36,6 +37,46 @@ async fn a_watch_of_many_parts_catches_up_with_the_smallest_index() {
 #[ignore = "deep tier"]
 async fn a_watch_catches_up_with_parts_that_together_exceed_the_index() {
     resume(3, 45_000, "64MiB").await;
+}
+
+/// Writes `events` keys in scattered order, and returns the node's CPU microseconds for each event of a watch of them.
+async fn drain_cpu_us(events: u64) -> f64 {
+    const TXN_KEYS: u64 = 2_500;
+    let (cluster, client) = start(builder(1).set("storage.gc_retention_ms", "3600s")).await;
+    let after_ts = client.put("0", "before").await.unwrap().raw();
+    let write = async |number: u64| {
+        let txn = client.begin();
+        let prefix = (number as u32).reverse_bits();
+        (0..TXN_KEYS).for_each(|key| txn.put(format!("k{prefix:08x}/{key:04}"), "v"));
+        txn.commit().await.unwrap();
+    };
+    futures::stream::iter(0..events / TXN_KEYS).for_each_concurrent(4, write).await;
+    cluster.node(FIRST).terminate(TIMEOUT).await.unwrap();
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let end = client.put("k", "v").await.unwrap();
+
+    let cpu_seconds = metric(&cluster, "process_cpu_seconds_total").await;
+    let mut watch = One::open(connect(&cluster, FIRST), v1::WatchCreate { after_ts, ..prefix("k") }).await.unwrap();
+    let mut received = 0;
+    // `One::until` would keep all events, and has no time for the walk.
+    while watch.resolved_ts < end.raw() {
+        let response = watch.responses.message().await.unwrap().unwrap();
+        received += response.events.len() as u64;
+        watch.resolved_ts = response.resolved_ts;
+    }
+    let cpu_us = (metric(&cluster, "process_cpu_seconds_total").await - cpu_seconds) * 1e6 / events as f64;
+    let walks = metric(&cluster, "drover_watch_walks_total").await;
+    println!("{events} events: {cpu_us:.2} µs of CPU each, {walks} walks");
+    assert_eq!((received, walks), (events + 1, 1.0));
+    cpu_us
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn an_event_of_a_large_backlog_costs_about_as_much_as_one_of_a_small_backlog() {
+    let small = drain_cpu_us(200_000).await;
+    let large = drain_cpu_us(if crate::size::is_full() { 10_000_000 } else { 2_000_000 }).await;
+    assert!(large <= 1.5 * small);
 }
 
 #[tokio::test(flavor = "multi_thread")]
