@@ -4,12 +4,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_types::atomic::{AtomicOp, Change, CounterError, Evaluation};
-use drover_types::{Error, Idempotency, KeyspaceId, Outcome, Reason, WriteKind};
+use drover_types::{Error, Idempotency, KeyspaceId, Outcome, Reason};
 
 use crate::answer::Hold;
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
 use crate::keyspace::{Scope, Sender};
+use crate::op;
 
 /// An append to a larger value, or a swap of one, takes a second log entry.
 const FIRST_RESERVED_BYTES: u32 = 4 << 10;
@@ -34,13 +35,12 @@ impl Coordinator {
         let scope = Scope::Keyspace(keyspace);
         let mut attempts = Attempts::default();
         loop {
-            let kind = WriteKind::Atomic { key: key.clone(), op: op.clone() };
+            let (kind, expected) = op::write::atomic(key.clone(), op.clone()).split();
             let idempotency = idempotency.clone();
             let outcome = self.resume_write(Some(sender), scope, kind, idempotency, &mut attempts, deadline).await?;
-            let bytes = match &outcome {
-                Outcome::Atomic { evaluation: Evaluation::NeedsBytes(bytes), .. } => *bytes,
-                Outcome::Atomic { evaluation, .. } => return failure(&op, evaluation).map_or(Ok(outcome), Err),
-                _ => return Err(unexpected_response(&outcome)),
+            let (commit_ts, evaluation) = expected.check_outcome(outcome)?;
+            let Evaluation::NeedsBytes(bytes) = evaluation else {
+                return failure(&op, &evaluation).map_or(Ok(Outcome::Atomic { commit_ts, evaluation }), Err);
             };
             // A refusal of memory is definite, so it must come before anything may have been written.
             if op.returns_previous() && !attempts.is_unknown() {

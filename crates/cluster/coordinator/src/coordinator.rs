@@ -6,12 +6,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::job::JobProgress;
-use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow, Meta, RequestId, Version};
+use drover_catalog::{CatalogCommand, CatalogReply, CatalogRow, Meta, RequestId, Version};
 use drover_fsm::{decode_catalog_reply, decode_catalog_row, encode_catalog_command};
 use drover_guards::{self as guards, Guard};
 use drover_raftgroup::{KeyQueues, SharedTimestamps};
-use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, ReadReply, Reason, Timestamp, WriteKind};
-use drover_wire::{CatalogPart, GroupOp, GroupReply, IdempotencyKey, Request};
+use drover_types::{Error, GroupId, Idempotency, JobId, KeyspaceId, Limits, Reason, Timestamp, WriteKind};
+use drover_wire::{CatalogPart, IdempotencyKey, Request};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -21,9 +21,10 @@ use crate::cluster_version::ClusterVersion;
 use crate::cursor::Cursor;
 use crate::dispatch::{Attempts, Dispatcher};
 use crate::keyspace::{Layout, Scope, Sender, breaks, needs_current_map, with_user_keys};
+use crate::op::catalog::Command;
+use crate::op::{self, Got, Op};
 use crate::options::CoordinatorOptions;
 use crate::parking::Parking;
-use crate::reads::PointRead;
 use crate::retry::Repeat;
 use crate::route_cache::RouteCache;
 use crate::standby::{check_latest, check_present, unset_read_ts};
@@ -104,14 +105,15 @@ impl Coordinator {
     ///
     /// # Errors
     /// The catalog's rejection, or the same errors as a write.
-    pub async fn change_catalog(
+    pub async fn change_catalog<R>(
         &self,
         request_id: RequestId,
         actor: String,
-        kind: CatalogCommandKind,
+        command: impl Into<Command<R>>,
         deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
-        self.send_catalog_command(&CatalogCommand::new(request_id, actor, kind), deadline).await
+    ) -> Result<R, Error> {
+        let (kind, expected) = command.into().split();
+        expected.check(self.send_catalog_command(&CatalogCommand::new(request_id, actor, kind), deadline).await?)
     }
 
     /// Like [`Coordinator::change_catalog`], for a command that may name a standby's follower.
@@ -123,11 +125,9 @@ impl Coordinator {
         command: &CatalogCommand,
         deadline: Instant,
     ) -> Result<CatalogReply, Error> {
-        let op = GroupOp::Catalog { command: encode_catalog_command(command)? };
-        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await? {
-            GroupReply::Catalog(reply) => Ok(decode_catalog_reply(reply)?),
-            other => Err(unexpected_response(&other)),
-        }
+        let op = op::group::change_catalog(encode_catalog_command(command)?);
+        let reply = self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await?;
+        Ok(decode_catalog_reply(reply)?)
     }
 
     /// Evaluates a catalog command without applying it. Returns the reply and whether the command would change the
@@ -135,19 +135,18 @@ impl Coordinator {
     ///
     /// # Errors
     /// The rejection that the catalog would return. All errors are definite.
-    pub async fn dry_run(
+    pub async fn dry_run<R>(
         &self,
         request_id: RequestId,
         actor: String,
-        kind: CatalogCommandKind,
+        command: impl Into<Command<R>>,
         deadline: Instant,
-    ) -> Result<(CatalogReply, bool), Error> {
-        let command = CatalogCommand::new(request_id, actor, kind);
-        let op = GroupOp::DryRunCatalog { command: encode_catalog_command(&command)? };
-        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupReply::DryRun { reply, changes } => Ok((decode_catalog_reply(reply)?, changes)),
-            other => Err(unexpected_response(&other)),
-        }
+    ) -> Result<(R, bool), Error> {
+        let (kind, expected) = command.into().split();
+        let op = op::group::dry_run_catalog(encode_catalog_command(&CatalogCommand::new(request_id, actor, kind))?);
+        let (reply, changes) = self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await?;
+        let reply = expected.check(decode_catalog_reply(reply)?).map_err(Error::for_read)?;
+        Ok((reply, changes))
     }
 
     /// Returns the progress of `jobs`, omitting those that have reported none.
@@ -155,11 +154,7 @@ impl Coordinator {
     /// # Errors
     /// All errors are definite; the call changes nothing.
     pub async fn read_job_progress(&self, jobs: Vec<JobId>, deadline: Instant) -> Result<Vec<JobProgress>, Error> {
-        let op = GroupOp::JobProgress { jobs };
-        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupReply::JobProgress(jobs) => Ok(jobs),
-            other => Err(unexpected_response(&other)),
-        }
+        self.dispatcher.send(GroupId::DEFAULT, op::group::job_progress(jobs), Repeat::Read, deadline).await
     }
 
     /// Reads up to `limit` current catalog rows.
@@ -172,13 +167,9 @@ impl Coordinator {
         limit: u32,
         deadline: Instant,
     ) -> Result<Vec<CatalogRow>, Error> {
-        let op = GroupOp::ReadCatalog { part, limit };
-        match self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await? {
-            GroupReply::CatalogRows(rows) => {
-                rows.into_iter().map(|(key, value)| decode_catalog_row(&key, value)).collect()
-            }
-            other => Err(unexpected_response(&other)),
-        }
+        let op = op::group::read_catalog(part, limit);
+        let rows = self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Read, deadline).await?;
+        rows.into_iter().map(|(key, value)| decode_catalog_row(&key, value)).collect()
     }
 
     /// Reads the catalog's current settings and versions, and publishes the cluster version. There are none before the
@@ -193,6 +184,12 @@ impl Coordinator {
         };
         self.cluster_version().publish(meta.as_ref().and_then(|meta| meta.cluster_version).unwrap_or_default());
         Ok(meta)
+    }
+
+    /// Runs a request of the coordinator's own, as a native client would send it.
+    pub(crate) async fn call<R>(self: &Arc<Self>, op: Op<Request, R>, deadline: Instant) -> Result<R, Error> {
+        let (request, expected) = op.split();
+        expected.check(self.execute(Sender::Native, request, None, deadline, &|_| Ok(())).await?)
     }
 
     /// Runs one request. A commit takes no timestamp above `commit_by`. Calls `hold` while a scan or a batch get
@@ -232,10 +229,8 @@ impl Coordinator {
                 Request::Get { key, options } => {
                     self.options.limits.check_key(&key)?;
                     let read_ts = self.admit(options.read_ts, deadline).await?;
-                    match self.read(keyspace, &key, PointRead::Get(read_ts), deadline).await? {
-                        ReadReply::Get { version, read_ts } => Ok(Answer::Get { version, read_ts }),
-                        other => Err(unexpected_response(&other)),
-                    }
+                    let Got { version, read_ts } = self.get(keyspace, &key, read_ts, deadline).await?;
+                    Ok(Answer::Get { version, read_ts })
                 }
                 Request::BatchGet { keys, options } => {
                     let read_ts = self.snapshot(options.read_ts, deadline).await?;
@@ -262,10 +257,8 @@ impl Coordinator {
                 Request::LatestCommitTs { key, options: _ } => {
                     self.options.limits.check_key(&key)?;
                     let whole = if was_fenced { Box::pin(self.standby_snapshot(deadline)).await? } else { None };
-                    match self.read(keyspace, &key, PointRead::LatestCommitTs, deadline).await? {
-                        ReadReply::LatestCommitTs(at) => check_latest(at, whole).map(Answer::LatestCommitTs),
-                        other => Err(unexpected_response(&other)),
-                    }
+                    let latest = self.latest_commit_ts(keyspace, &key, deadline).await?;
+                    check_latest(latest, whole).map(Answer::LatestCommitTs)
                 }
                 Request::Settle { key, cursor, idempotency_key, not_after, sent_here, timeout_ms: _ } => {
                     let key = cursor.map_or(Ok(key), |token| Cursor::start_of(&token))?;
@@ -386,11 +379,6 @@ impl Coordinator {
         })?;
         Ok(Some(Idempotency { key, not_after }))
     }
-}
-
-pub(crate) fn unexpected_response<T: std::fmt::Debug>(answer: &T) -> Error {
-    tracing::error!(?answer, "unexpected response type from a group");
-    Error::unknown(Reason::Internal, "unexpected response type from a group; the request may have happened")
 }
 
 #[cfg(test)]

@@ -8,11 +8,13 @@ use drover_types::{Error, GroupId, NodeId, Reason};
 use drover_wire::{
     GroupCall, GroupDigest, GroupOp, GroupReply, decode_group_response, encode_group_request, take_newer_routes,
 };
+use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use rand::RngExt;
 
 use crate::attempt_timeout::AttemptTimeout;
 use crate::leaders::Leaders;
+use crate::op::{self, Op};
 use crate::opaque::Opaque;
 use crate::retry::{Failure, Next, Repeat, Suspicion, at_deadline, decide, preserve_unknown};
 use crate::tenants::Tenants;
@@ -156,14 +158,31 @@ impl Dispatcher {
     ///
     /// # Errors
     /// The group's error or a timeout. The outcome is unknown if an attempt may have been logged.
-    pub async fn send(
+    pub async fn send<R>(
+        &self,
+        group: GroupId,
+        op: Op<GroupOp, R>,
+        repeat: Repeat,
+        deadline: Instant,
+    ) -> Result<R, Error> {
+        let (op, expected) = op.split();
+        expected.check(self.send_untyped(group, op, repeat, deadline).await?)
+    }
+
+    /// Boxed, so that the crates that call [`Dispatcher::send`] do not compile the retry loop again.
+    fn send_untyped(
         &self,
         group: GroupId,
         op: GroupOp,
         repeat: Repeat,
         deadline: Instant,
-    ) -> Result<GroupReply, Error> {
-        self.send_routed(group, op, repeat, &mut Attempts::default(), deadline).await.map_err(CallError::into_error)
+    ) -> BoxFuture<'_, Result<GroupReply, Error>> {
+        async move {
+            self.send_with_retries(group, op, repeat, &mut Attempts::default(), deadline)
+                .await
+                .map_err(CallError::into_error)
+        }
+        .boxed()
     }
 
     /// This node's route cache.
@@ -175,8 +194,21 @@ impl Dispatcher {
     ///
     /// # Errors
     /// The group's error or a timeout. `attempts` determines whether the outcome is definite or unknown.
+    pub(crate) async fn send_routed<R>(
+        &self,
+        group: GroupId,
+        op: Op<GroupOp, R>,
+        repeat: Repeat,
+        attempts: &mut Attempts,
+        deadline: Instant,
+    ) -> Result<R, CallError> {
+        let (op, expected) = op.split();
+        let reply = self.send_with_retries(group, op, repeat, attempts, deadline).await?;
+        expected.check(reply).map_err(CallError::Failed)
+    }
+
     #[expect(clippy::disallowed_methods, reason = "I/O driver: times attempts and sleeps between them")]
-    pub async fn send_routed(
+    async fn send_with_retries(
         &self,
         group: GroupId,
         op: GroupOp,
@@ -289,14 +321,16 @@ impl Dispatcher {
     ///
     /// # Errors
     /// The attempt's failure.
-    pub async fn send_to(
+    pub async fn send_to<R>(
         &self,
         target: NodeId,
         group: GroupId,
-        op: GroupOp,
+        op: Op<GroupOp, R>,
         deadline: Instant,
-    ) -> Result<GroupReply, Failure> {
-        self.attempt(target, group, op, false, deadline).await
+    ) -> Result<R, Failure> {
+        let (op, expected) = op.split();
+        let reply = self.attempt(target, group, op, false, deadline).await?;
+        expected.check(reply).map_err(Failure::Answered)
     }
 
     fn attempt(
@@ -320,11 +354,7 @@ impl Dispatcher {
     /// Same as [`Dispatcher::send`], but always definite: the only effect is one more entry in the group's log.
     pub async fn take_digest(&self, group: GroupId, deadline: Instant) -> Result<GroupDigest, Error> {
         // A retry would make every replica read all its data again.
-        let answer = self.send(group, GroupOp::Digest { index: 0 }, Repeat::Never, deadline).await;
-        match answer.map_err(Error::for_read)? {
-            GroupReply::Digest(digest) => Ok(digest),
-            other => Err(Error::definite(Reason::Internal, format!("unexpected response to a digest: {other:?}"))),
-        }
+        self.send(group, op::group::digest(0), Repeat::Never, deadline).await.map_err(Error::for_read)
     }
 
     async fn call_node(&self, target: NodeId, call: &GroupCall, deadline: Instant) -> Result<GroupReply, Failure> {

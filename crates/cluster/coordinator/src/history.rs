@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use drover_catalog::{CatalogRow, Hold};
-use drover_types::{
-    ChangesCursor, ChangesPage, ChangesQuery, Error, Interval, KeyspaceId, ReadOp, ReadReply, Reason, Timestamp,
-};
+use drover_types::{ChangesCursor, ChangesPage, ChangesQuery, Error, Interval, KeyspaceId, Reason, Timestamp};
 use drover_wire::CatalogPart;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, Scope, Span, merge, to_user_keys, within_one_route};
+use crate::op::{self, mismatch};
 use crate::revert_markers;
-use crate::routing::{Backoff, Reader, unexpected};
+use crate::routing::{Backoff, Reader};
 use crate::scan::within;
 
 impl Coordinator {
@@ -30,7 +29,7 @@ impl Coordinator {
                 CatalogRow::GcFloor(at) => floor = at,
                 CatalogRow::Hold(hold) => holds.push(hold),
                 CatalogRow::Feed(_) => break,
-                other => return Err(unexpected_response(&other).for_read()),
+                other => return Err(mismatch(&other, true)),
             }
         }
         Ok((floor, holds))
@@ -108,10 +107,7 @@ impl Reader<'_> {
             let mut part = ChangesQuery::new(window.stored, window.after, window.through);
             part.limits = query.limits;
             part.cursor = resume.map(|cursor| ChangesCursor::new(start.clone(), cursor.commit_ts));
-            let mut page = match self.read(&start, ReadOp::Changes(part)).await? {
-                ReadReply::Changes(page) => page,
-                other => return Err(unexpected(&other)),
-            };
+            let mut page = self.read(&start, op::read::changes(part)).await?;
             let keys = page.changes.iter_mut().map(|change| &mut change.key);
             to_user_keys(&window.mapping, keys.chain(page.cursor.as_mut().map(|cursor| &mut cursor.key)))?;
             pages.push(page);

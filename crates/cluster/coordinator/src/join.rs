@@ -3,11 +3,12 @@
 use std::time::Instant;
 
 use drover_catalog::{CatalogRefusal, Route};
-use drover_types::{CatalogVersion, ChangesQuery, Error, ReadOp, Reason};
-use drover_wire::{GroupOp, GroupReply, catalog_refusal_to_error};
+use drover_types::{CatalogVersion, ChangesQuery, Error, Reason};
+use drover_wire::catalog_refusal_to_error;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
+use crate::op;
 use crate::retry::Repeat;
 
 /// The result of [`Coordinator::join_routes`].
@@ -30,10 +31,9 @@ impl Coordinator {
         if let Some(why) = self.adoption_obstacle([left, right], deadline).await? {
             return Ok(JoinOutcome::Waiting(why));
         }
-        let op = GroupOp::JoinIntervals { interval };
+        let op = op::group::join_intervals(interval);
         match self.dispatcher().send(left.group, op, Repeat::Recognised, deadline).await {
-            Ok(GroupReply::Moved(_)) => Ok(JoinOutcome::Joined),
-            Ok(other) => Err(unexpected_response(&other)),
+            Ok(_) => Ok(JoinOutcome::Joined),
             Err(error) if error.reason == Reason::FailedPrecondition && !error.is_unknown() => {
                 Ok(JoinOutcome::Waiting(error.message))
             }
@@ -53,7 +53,7 @@ impl Coordinator {
             }
             for route in pair {
                 let query = ChangesQuery::new(route.interval.clone(), keyspace.history_start, keyspace.history_start);
-                let op = ReadOp::Export(query.page(1, 0));
+                let op = op::read::export(query.page(1, 0));
                 let mut attempts = Attempts::default();
                 let why = match self.reader(&routes, &mut attempts, deadline).read(route.interval.start(), op).await {
                     Ok(_) => continue,

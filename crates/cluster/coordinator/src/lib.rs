@@ -45,6 +45,7 @@ mod join;
 pub mod keyspace;
 mod leaders;
 mod majority;
+pub mod op;
 mod opaque;
 mod options;
 pub mod oracle;

@@ -5,37 +5,33 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_catalog::RouteMap;
-use drover_types::{Error, GroupId, KeyspaceId, Limits, ReadOp, ReadReply, Timestamp, Versioned};
-use drover_wire::{GroupOp, GroupReply};
+use drover_types::{Error, GroupId, KeyspaceId, Limits, Timestamp, Versioned};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use crate::answer::Hold;
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, StoredSize, merge};
+use crate::op::{self, Got};
 use crate::retry::Repeat;
 use crate::routing::{Backoff, Reader, request_routed};
 
-/// A read of one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PointRead {
-    /// The value at a snapshot, or the latest one.
-    Get(Option<Timestamp>),
-    LatestCommitTs,
-}
-
 impl Reader<'_> {
-    pub(crate) fn point(
+    /// Reads the value of a key at a snapshot, or its latest.
+    pub(crate) fn get(
         &mut self,
         route_key: &Bytes,
-        read: PointRead,
-    ) -> impl Future<Output = Result<ReadReply, CallError>> {
-        let op = match read {
-            PointRead::Get(read_ts) => ReadOp::Get { key: route_key.clone(), read_ts },
-            PointRead::LatestCommitTs => ReadOp::LatestCommitTs { key: route_key.clone() },
-        };
-        self.read(route_key, op)
+        read_ts: Option<Timestamp>,
+    ) -> impl Future<Output = Result<Got, CallError>> {
+        self.read(route_key, op::read::get(route_key.clone(), read_ts))
+    }
+
+    pub(crate) fn latest_commit_ts(
+        &mut self,
+        route_key: &Bytes,
+    ) -> impl Future<Output = Result<Option<Timestamp>, CallError>> {
+        self.read(route_key, op::read::latest_commit_ts(route_key.clone()))
     }
 }
 
@@ -51,25 +47,26 @@ struct Open {
 type Parts = BTreeMap<(GroupId, bool), (Vec<Open>, Vec<Bytes>)>;
 
 impl Coordinator {
-    pub(crate) async fn read(
+    /// Reads the value of a key at a snapshot, or its latest.
+    pub(crate) async fn get(
         &self,
         keyspace: KeyspaceId,
         key: &Bytes,
-        mut read: PointRead,
+        mut read_ts: Option<Timestamp>,
         deadline: Instant,
-    ) -> Result<ReadReply, Error> {
+    ) -> Result<Got, Error> {
         let mut attempts = Attempts::default();
         let mut backoff = Backoff::default();
         loop {
             let routes = self.routes().current();
-            let is_latest = read == PointRead::Get(None);
+            let is_latest = read_ts.is_none();
             if !is_latest {
                 request_routed().await;
             }
             let mut reader = self.reader(&routes, &mut attempts, deadline);
-            let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, read)) {
-                Ok((key, None)) => reader.point(&key, read).await,
-                Ok((key, Some(fallback))) => Box::pin(reader.dual_point(&key, &fallback, read)).await,
+            let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, read_ts)) {
+                Ok((key, None)) => reader.get(&key, read_ts).await,
+                Ok((key, Some(fallback))) => Box::pin(reader.dual_get(&key, &fallback, read_ts)).await,
                 Err(error) => Err(error.into()),
             };
             let error = match reply {
@@ -80,7 +77,32 @@ impl Coordinator {
             self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?;
             // A latest read that hits a lock retries at a fresh snapshot, so that later locks cannot block it.
             if is_blocked && is_latest {
-                read = PointRead::Get(Some(self.next_timestamp(deadline).await?));
+                read_ts = Some(self.next_timestamp(deadline).await?);
+            }
+        }
+    }
+
+    /// Reads the commit timestamp of a key's newest version, including deletions.
+    pub(crate) async fn latest_commit_ts(
+        &self,
+        keyspace: KeyspaceId,
+        key: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<Timestamp>, Error> {
+        let mut attempts = Attempts::default();
+        let mut backoff = Backoff::default();
+        loop {
+            let routes = self.routes().current();
+            request_routed().await;
+            let mut reader = self.reader(&routes, &mut attempts, deadline);
+            let reply = match Layout::new(&routes, keyspace).and_then(|layout| route_keys(&layout, key, None)) {
+                Ok((key, None)) => reader.latest_commit_ts(&key).await,
+                Ok((key, Some(fallback))) => Box::pin(reader.dual_latest_commit_ts(&key, &fallback)).await,
+                Err(error) => Err(error.into()),
+            };
+            match reply {
+                Ok(latest) => return Ok(latest),
+                Err(error) => self.before_retry(error, routes.version(), &mut backoff, &mut attempts, deadline).await?,
             }
         }
     }
@@ -114,10 +136,10 @@ impl Coordinator {
             open.clear();
             let calls = parts.into_iter().map(|((group, is_primary), (indexes, keys))| {
                 let op =
-                    if is_primary { ReadOp::PrimaryGet { keys, read_ts } } else { ReadOp::BatchGet { keys, read_ts } };
+                    if is_primary { op::read::primary_get(keys, read_ts) } else { op::read::batch_get(keys, read_ts) };
                 let mut tried = attempts.remove(&group).unwrap_or_default();
                 async move {
-                    let op = GroupOp::Read { op, observed_version: Some(routed_by) };
+                    let op = op.routed_by(routed_by);
                     let answer = self.dispatcher().send_routed(group, op, Repeat::Read, &mut tried, deadline).await;
                     (group, is_primary, indexes, tried, answer)
                 }
@@ -127,7 +149,7 @@ impl Coordinator {
             let mut calls: FuturesUnordered<_> = calls.collect();
             while let Some((group, is_primary, indexes, tried, answer)) = calls.next().await {
                 match answer {
-                    Ok(GroupReply::Read(ReadReply::BatchGet { versions: found })) if found.len() == indexes.len() => {
+                    Ok(found) => {
                         bytes += found.iter().flatten().map(|version| version.value.len()).sum::<usize>();
                         self.limits().check_response(bytes)?;
                         hold(bytes + size_of_val(&versions[..]))?;
@@ -138,7 +160,6 @@ impl Coordinator {
                             }
                         }
                     }
-                    Ok(other) => return Err(unexpected_response(&other)),
                     Err(CallError::Failed(error)) => return Err(error),
                     Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
                         open.extend(indexes);
@@ -165,14 +186,14 @@ impl Coordinator {
 }
 
 /// The route key of `key`, and its route key in the fallback during a copy.
-fn route_keys(layout: &Layout<'_>, key: &Bytes, read: PointRead) -> Result<(Bytes, Option<Bytes>), Error> {
+fn route_keys(layout: &Layout<'_>, key: &Bytes, read_ts: Option<Timestamp>) -> Result<(Bytes, Option<Bytes>), Error> {
     let location = layout.locate(key);
-    match read {
-        PointRead::Get(Some(read_ts)) => {
+    match read_ts {
+        Some(read_ts) => {
             location.check_snapshot(read_ts)?;
             layout.check_freed(read_ts, |freed| freed.contains(key))?;
         }
-        PointRead::Get(None) | PointRead::LatestCommitTs => location.check()?,
+        None => location.check()?,
     }
     Ok((location.mapping.route_key(key), location.fallback().map(|fallback| fallback.route_key(key))))
 }
@@ -189,7 +210,7 @@ fn partition(
     let mut size = StoredSize::new(limits);
     let mut parts = Parts::new();
     for open in open {
-        let (route_key, is_primary) = match route_keys(&layout, &keys[open.index], PointRead::Get(Some(read_ts)))? {
+        let (route_key, is_primary) = match route_keys(&layout, &keys[open.index], Some(read_ts))? {
             (_, Some(fallback)) if open.missed_primary => (fallback, false),
             (route_key, fallback) => (route_key, fallback.is_some()),
         };

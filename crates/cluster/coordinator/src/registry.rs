@@ -8,7 +8,8 @@ use drover_catalog::keyspace::{KeyspaceRecord, Registry};
 use drover_types::Error;
 use drover_wire::CatalogPart;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
+use crate::op::mismatch;
 
 impl Coordinator {
     /// Reads the current registry and keyspaces.
@@ -22,7 +23,7 @@ impl Coordinator {
             match row {
                 CatalogRow::Registry(row) => registry = Arc::unwrap_or_clone(row),
                 CatalogRow::Keyspace(record) => records.push(record),
-                other => return Err(unexpected_response(&other).for_read()),
+                other => return Err(mismatch(&other, true)),
             }
         }
         Ok((registry, records))

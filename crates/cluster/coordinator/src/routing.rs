@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use drover_catalog::RouteMap;
 use drover_guards::Place;
 use drover_raftgroup::reached;
-use drover_types::{CatalogVersion, Error, LockInfo, ReadOp, ReadReply, Reason, TxnRef};
-use drover_wire::{GroupOp, GroupReply};
-use futures::FutureExt;
+use drover_types::{CatalogVersion, Error, LockInfo, ReadOp, Reason, TxnRef};
+use drover_wire::GroupOp;
 use rand::RngExt;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError, Dispatcher};
+use crate::op::Op;
 use crate::parking::{Interest, ParkError, ParkState, WakeReason};
 use crate::retry::Repeat;
 use crate::txn::{Held, Resolution};
@@ -26,27 +26,24 @@ pub(crate) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Runs `op` on the group that owns `route_key`.
-    pub(crate) fn call(
+    pub(crate) fn call<R>(
         &mut self,
         route_key: &[u8],
-        op: GroupOp,
-    ) -> impl Future<Output = Result<GroupReply, CallError>> {
+        op: Op<GroupOp, R>,
+    ) -> impl Future<Output = Result<R, CallError>> {
         let group = self.routes.route_of(route_key).group;
         self.dispatcher.send_routed(group, op, Repeat::Read, self.attempts, self.deadline)
     }
 
     /// Like [`Reader::call`], for a read.
-    pub(crate) fn read(&mut self, route_key: &[u8], op: ReadOp) -> impl Future<Output = Result<ReadReply, CallError>> {
-        let op = GroupOp::Read { op, observed_version: Some(self.routes.version()) };
-        self.call(route_key, op).map(|reply| match reply? {
-            GroupReply::Read(reply) => Ok(reply),
-            other => Err(unexpected(&other)),
-        })
+    pub(crate) fn read<R>(
+        &mut self,
+        route_key: &[u8],
+        op: Op<ReadOp, R>,
+    ) -> impl Future<Output = Result<R, CallError>> {
+        let op = op.routed_by(self.routes.version());
+        self.call(route_key, op)
     }
-}
-
-pub(crate) fn unexpected<T: std::fmt::Debug>(reply: &T) -> CallError {
-    CallError::Failed(unexpected_response(reply))
 }
 
 impl Coordinator {

@@ -5,8 +5,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_types::{
-    End, Entry, Error, Interval, KeyMapping, KeyspaceId, ReadOp, ReadReply, Reason, ScanCursor, ScanLimits, ScanPage,
-    ScanRequest, Timestamp,
+    End, Entry, Error, Interval, KeyMapping, KeyspaceId, ReadOp, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest,
+    Timestamp,
 };
 use drover_wire::{ReadOptions, ScanPageRequest};
 
@@ -15,7 +15,8 @@ use crate::coordinator::Coordinator;
 use crate::cursor::{Cursor, request_hash_in};
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, Scope, merge, to_user_keys, within_one_route};
-use crate::routing::{Backoff, Reader, unexpected};
+use crate::op::{self, Op};
+use crate::routing::{Backoff, Reader};
 
 /// Upper bound on the tags, lengths and timestamps of an encoded row.
 const ROW_OVERHEAD_BYTES: u64 = 48;
@@ -183,7 +184,7 @@ impl Reader<'_> {
         if let Some(fallback) = span.location.fallback() {
             return Box::pin(self.scan_both(mapping, &fallback, request)).await;
         }
-        let mut page = self.scan(mapping, &request, ReadOp::Scan).await?;
+        let mut page = self.scan(mapping, &request, op::read::scan).await?;
         if mapping.user_prefix().len() > mapping.stored_prefix().len() {
             truncate(&mut page, request.limits, 0, request.reverse);
         }
@@ -221,14 +222,11 @@ impl Reader<'_> {
         &mut self,
         mapping: &KeyMapping,
         request: &ScanRequest,
-        op: fn(ScanRequest) -> ReadOp,
+        op: fn(ScanRequest) -> Op<ReadOp, ScanPage>,
     ) -> Result<ScanPage, CallError> {
         let interval = mapping.route_interval(&request.interval);
         let start = interval.start().clone();
-        let mut page = match self.read(&start, op(ScanRequest { interval, ..*request })).await? {
-            ReadReply::Scan(page) => page,
-            other => return Err(unexpected(&other)),
-        };
+        let mut page = self.read(&start, op(ScanRequest { interval, ..*request })).await?;
         let keys = page.entries.iter_mut().map(|entry| &mut entry.key);
         to_user_keys(mapping, keys.chain(page.cursor.as_mut().map(|next| &mut next.0)))?;
         Ok(page)

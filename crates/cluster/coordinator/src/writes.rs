@@ -6,18 +6,16 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_guards::{InjectedBug, is_injected};
 use drover_types::{
-    End, Error, Idempotency, Interval, KeyspaceId, Outcome, ReadReply, Reason, Timestamp, Update, Versioned, WriteKind,
-    WriteOp,
+    End, Error, Idempotency, Interval, KeyspaceId, Outcome, Reason, Timestamp, Update, Versioned, WriteKind, WriteOp,
 };
-use drover_wire::{GroupOp, GroupReply};
 
 use crate::answer::Answer;
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::cursor::{Cursor, request_hash_in};
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, Scope, Sender, Target};
+use crate::op::{self, RangeDeleted};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
-use crate::reads::PointRead;
 use crate::retry::Repeat;
 use crate::routing::{Backoff, request_routed};
 use crate::scan::remaining;
@@ -59,10 +57,9 @@ impl Coordinator {
     ) -> Result<Versioned, Error> {
         // Read at `commit_ts`, or read the latest version if that snapshot is too old.
         for read_ts in [Some(commit_ts), None] {
-            match self.read(keyspace, &key, PointRead::Get(read_ts), deadline).await {
-                Ok(ReadReply::Get { version: Some(found), .. }) if found.commit_ts == commit_ts => return Ok(found),
-                Ok(ReadReply::Get { .. }) => {}
-                Ok(other) => return Err(unexpected_response(&other)),
+            match self.get(keyspace, &key, read_ts, deadline).await.map(|got| got.version) {
+                Ok(Some(found)) if found.commit_ts == commit_ts => return Ok(found),
+                Ok(_) => {}
                 Err(error) if error.reason == Reason::SnapshotTooOld => {}
                 Err(error) => return Err(error),
             }
@@ -133,13 +130,13 @@ impl Coordinator {
                 continue;
             }
             request_routed().await;
-            let op = GroupOp::Write(WriteOp {
+            let op = op::group::write(WriteOp {
                 kind: target.stored(&routes, &kind, &key),
                 observed_version: (!is_injected(InjectedBug::NoVersion)).then_some(version),
                 idempotency: idempotency.clone(),
             });
             match (self.dispatcher().send_routed(route.group, op, repeat, attempts, deadline).await, parks) {
-                (Ok(GroupReply::Written(outcome)), _) => {
+                (Ok(outcome), _) => {
                     // Record the timestamp before responding, so that a read at it needs no call to the oracle to
                     // validate it.
                     if let Outcome::Written { commit_ts }
@@ -150,7 +147,6 @@ impl Coordinator {
                     }
                     return Ok(target.user_outcome(&kind, outcome));
                 }
-                (Ok(other), _) => return Err(unexpected_response(&other)),
                 (Err(CallError::Fenced(_)), Some(bytes)) => {
                     wake_reason = self.park(interest(), bytes, &mut park_state, attempts, deadline).await?;
                 }
@@ -232,13 +228,10 @@ impl Coordinator {
             let cursor = end.as_key().filter(|next| rest.contains(next)).cloned().map(token);
             return Ok(Answer::RangeDeleted { deleted: 0, cursor, commit_ts: self.next_timestamp(deadline).await? });
         }
-        let kind = WriteKind::DeleteRange { interval: rest, resume: None };
-        match self.routed_write(Some(sender), Scope::Keyspace(keyspace), kind, idempotency, deadline).await? {
-            Outcome::RangeDeleted { commit_ts, deleted, resume } => {
-                Ok(Answer::RangeDeleted { deleted, cursor: resume.map(token), commit_ts })
-            }
-            other => Err(unexpected_response(&other)),
-        }
+        let (kind, expected) = op::write::delete_range(rest).split();
+        let outcome = self.routed_write(Some(sender), Scope::Keyspace(keyspace), kind, idempotency, deadline).await?;
+        let RangeDeleted { deleted, next, commit_ts } = expected.check_outcome(outcome)?;
+        Ok(Answer::RangeDeleted { deleted, cursor: next.map(token), commit_ts })
     }
 
     /// Checks the length of a key at which a range resumes. A forwarded key may exceed the limit by its prefix.

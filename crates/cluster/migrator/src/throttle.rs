@@ -3,9 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::SplitJob;
-use drover_coordinator::Repeat;
+use drover_coordinator::{Repeat, op};
 use drover_types::{GroupId, JobEpoch, JobId};
-use drover_wire::GroupOp;
 use tokio::sync::watch;
 
 use crate::cluster::Cluster;
@@ -48,7 +47,7 @@ impl Throttle {
             let current = *wanted.borrow_and_update();
             let lifted = held.filter(|_| current.is_none()).map(|held| WriteLimit { bytes_per_second: 0, ..held });
             if let Some(WriteLimit { source, epoch, bytes_per_second }) = current.or(lifted) {
-                let op = GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms: LEASE_MS };
+                let op = op::group::slow_writers(job, epoch, bytes_per_second, LEASE_MS);
                 if let Err(error) = cluster.call(source, op, Repeat::Read, Instant::now() + REQUEST_TIMEOUT).await {
                     // Either the next renewal succeeds or the lease expires.
                     tracing::debug!(%job, %error, "failed to send the write limit to the source leader");

@@ -11,7 +11,7 @@ use drover_types::{Error, Interval, Reason};
 use drover_wire::{CatalogPart, OwnershipFacts, RangeFacts, catalog_refusal_to_error};
 
 use crate::group::Group;
-use crate::proposal::propose_command;
+use crate::proposal::{mismatch, propose_command};
 use crate::read::read_store;
 use crate::step::reached;
 
@@ -111,7 +111,7 @@ fn to_response(reply: ApplyReply) -> Result<Bytes, Error> {
         // The entry was admitted in one term and appended in another, so a retry may succeed. This must not look like a
         // catalog refusal: a registering node would treat that as permanent and stop.
         ApplyReply::Control(ControlReply::Refused(why)) => Err(Error::definite(Reason::NotLeader, why)),
-        other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a catalog command: {other:?}"))),
+        other => Err(mismatch(&other)),
     }
 }
 

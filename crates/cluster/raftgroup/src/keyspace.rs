@@ -32,13 +32,10 @@ impl Group {
             check_keyspace_step(&self.fsm.state(), &step, observed).map_err(|refusal| refusal_to_error(&refusal))?;
             let command = Command::Keyspace(step, observed).encode(leadership.term)?;
             match self.propose_control(&leadership, command, deadline).await? {
-                ControlReply::Done => Ok(()),
+                ControlReply::Done | ControlReply::AlreadyDone => Ok(()),
                 ControlReply::Gated(refusal) => Err(refusal_to_error(&refusal)),
                 // The entry was appended in another term.
                 ControlReply::Refused(why) => Err(Error::definite(Reason::NotLeader, why)),
-                other => {
-                    Err(Error::unknown(Reason::Internal, format!("unexpected reply to a keyspace step: {other:?}")))
-                }
             }
         }
         .boxed()

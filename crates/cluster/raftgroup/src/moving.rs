@@ -102,7 +102,7 @@ impl Group {
             ControlReply::Done => Ok(true),
             ControlReply::AlreadyDone => Ok(false),
             ControlReply::Refused(why) => Err(Error::definite(Reason::FailedPrecondition, why)),
-            other => Err(Error::unknown(Reason::Internal, format!("unexpected reply to a move step: {other:?}"))),
+            ControlReply::Gated(refusal) => Err(drover_wire::refusal_to_error(&refusal)),
         }
     }
 

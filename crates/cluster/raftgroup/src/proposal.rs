@@ -137,6 +137,12 @@ pub(crate) async fn propose_control(
     let (index, reply) = propose_command(group, leadership, command, deadline, on_queued).await?;
     match reply {
         ApplyReply::Control(reply) => Ok((index, reply)),
-        other => Err(Error::unknown(Reason::Internal, format!("unexpected apply reply to a command: {other:?}"))),
+        other => Err(mismatch(&other)),
     }
+}
+
+/// The error for a reply of apply that does not belong to the kind of its entry.
+pub(crate) fn mismatch(reply: &ApplyReply) -> Error {
+    tracing::error!(?reply, "the reply of apply does not match its entry");
+    Error::unknown(Reason::Internal, "the replica's reply does not match the request, which may have been applied")
 }

@@ -31,7 +31,7 @@ use crate::linger::Linger;
 use crate::options::GroupOptions;
 use crate::pace::Pace;
 use crate::pending::{Footprint, Ticket};
-use crate::proposal::{ProposalOutcome, bind_to_term, interpret, stopped, unknown};
+use crate::proposal::{ProposalOutcome, bind_to_term, interpret, mismatch, stopped, unknown};
 use crate::stamps::{Demand, Need};
 use crate::stats::GroupStats;
 use crate::step::reached;
@@ -473,8 +473,7 @@ impl Pipeline {
             }
             ProposalOutcome::Applied(_, other) => {
                 batch.leadership.pending.remove(batch.ticket);
-                tracing::error!(reply = ?other, "unexpected apply reply to a write batch");
-                fail_all(batch.writes, &unknown("the replica's reply does not match the request"));
+                fail_all(batch.writes, &mismatch(&other));
             }
         }
     }

@@ -47,7 +47,7 @@ impl Ingress {
         let LocalEvent { action, actor, subject, details, .. } = event;
         debug_assert!(Audit::is_reported(action), "{action} is an action of the catalog");
         let audit = CatalogCommandKind::Audit(Audit { action: action.to_owned(), subject, details });
-        front.run_catalog(RequestId::default(), actor, audit, deadline).await.map(drop)
+        front.run_catalog(RequestId::default(), actor, audit, deadline).await
     }
 
     /// Records a change that the node has found in its own files. It neither waits nor needs a quorum.

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::features::BASELINE;
 use drover_catalog::lineage::ClusterHistory;
-use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, RequestId, Version};
+use drover_catalog::{CatalogCommand, RequestId, Version};
 use drover_coordinator::keyspace::Sender;
+use drover_coordinator::op::catalog::Command;
 use drover_coordinator::{Answer, Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_types::{Error, KeyspaceId, NodeId, Reason, Timestamp};
@@ -244,17 +245,18 @@ impl Front {
     ///
     /// # Errors
     /// The catalog's refusal, [`Reason::ShuttingDown`], or any write error.
-    pub async fn run_catalog(
+    pub async fn run_catalog<R>(
         &self,
         id: RequestId,
         actor: String,
-        kind: CatalogCommandKind,
+        command: impl Into<Command<R>>,
         deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
+    ) -> Result<R, Error> {
         self.check_serving()?;
+        let (kind, expected) = command.into().split();
         let follower = FOLLOWER.try_get().ok().filter(|_| kind.carries_follower());
         let command = CatalogCommand { follower, ..CatalogCommand::new(id, actor, kind) };
-        self.parts.coordinator.send_catalog_command(&command, deadline).await
+        expected.check(self.parts.coordinator.send_catalog_command(&command, deadline).await?)
     }
 
     /// Admits a request that finishes earlier work, unless the node is stopping. Ignores a full disk, because the

@@ -13,13 +13,11 @@
 //! also gets a [`ServedKeyspace`].
 //!
 //! ```
-//! # use drover_front::{Answer, Request};
-//! # use drover_front::{Credentials, Port};
-//! async fn get(port: &Port, token: &[u8], key: &'static str) -> Option<Answer> {
+//! # use drover_front::{Credentials, Port, op};
+//! async fn get(port: &Port, token: &[u8], key: &'static str) -> Option<op::Got> {
 //!     let connection = port.connect().await?;
 //!     let session = connection.log_in(Credentials::tls(None, None).with_token(token)).await.ok()?;
-//!     let reply = session.run(Request::Get { key: key.into(), options: Default::default() }, None).await;
-//!     reply.ok().map(|reply| reply.answer)
+//!     session.call(op::request::get(key.into(), Default::default()), None).await.ok()
 //! }
 //! ```
 //!
@@ -55,7 +53,7 @@ pub use activity::{SlowLog, trace};
 pub use auth::{
     Authority, Caller, Credentials, Identity, Operation, Permissions, Privilege, access_key, source, token,
 };
-pub use drover_coordinator::Answer;
+pub use drover_coordinator::{Answer, op};
 pub use drover_wire::Request;
 pub use feeds::{FeedBatch, FeedBatches, FeedRequest};
 pub use front::{DISPUTED, FOLLOWER, Front, FrontParts, disk_full};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_front::{Answer, Reader, Request, Session};
+use drover_front::op::Op;
+use drover_front::{Reader, Request, Session};
 use drover_txn::{Transaction, TransactionOptions};
 use drover_types::{Interval, Timestamp};
 use futures::stream::BoxStream;
@@ -76,9 +77,9 @@ impl Call {
     }
 
     /// Runs a request on stored keys. Rows that stay in memory across another request need [`Call::hold`].
-    pub async fn execute(&self, request: Request) -> Result<Answer> {
-        let request = request.in_keyspace(self.store.attachment.id());
-        Ok(Box::pin(self.session.run(request, self.timeout())).await?.answer)
+    pub async fn execute<R>(&self, op: Op<Request, R>) -> Result<R> {
+        let op = op.in_keyspace(self.store.attachment.id());
+        Ok(Box::pin(self.session.call(op, self.timeout())).await?)
     }
 
     /// A reader of the latest stored rows. It reads a single key without asking the timestamp oracle.

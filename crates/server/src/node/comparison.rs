@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_coordinator::{Coordinator, Dispatcher};
+use drover_front::op;
 use drover_fsm::Command;
 use drover_planner::comparison::Round;
 use drover_raftgroup::Group;
 use drover_types::{NodeId, WallClock};
 use drover_wire::proto::storage::v1::Comparison;
-use drover_wire::{GroupOp, GroupReply};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::sleep;
 
@@ -102,12 +102,11 @@ async fn collect(dispatcher: &Dispatcher, group: &Group, before: &Comparison, de
     round.index = group.take_digest(&Command::DigestSpan(before.cursor.clone()), deadline).await.ok()?;
     round.next = group.fsm().span_digest(round.index).await?.1;
     for node in voters {
-        let op = GroupOp::Digest { index: round.index };
+        let op = op::group::digest(round.index);
         // A leader has no silence for itself, nor for a follower that has never responded.
         let silence = group.follower_silence().get(&NodeId(*node)).copied();
         if silence.map_or(dispatcher.node().0 == *node, |silence| silence <= MAX_SILENCE) {
-            let reply = dispatcher.send_to(NodeId(*node), group.id(), op, deadline).await;
-            let Ok(GroupReply::Digest(reply)) = reply else { return None };
+            let reply = dispatcher.send_to(NodeId(*node), group.id(), op, deadline).await.ok()?;
             round.digests.insert(*node, reply.digest);
         }
     }

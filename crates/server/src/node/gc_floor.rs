@@ -6,10 +6,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::{CatalogCommandKind, CatalogReply, HoldCommand, RequestId, features};
+use drover_catalog::{RequestId, features};
 use drover_coordinator::Coordinator;
+use drover_front::op;
 use drover_raftgroup::{FloorSource, Group, GroupOptions};
-use drover_types::{Error, Reason, Timestamp};
+use drover_types::{Error, Timestamp};
 use futures::FutureExt;
 
 use super::millis;
@@ -62,11 +63,8 @@ pub async fn initialize(group: Arc<Group>, coordinator: Arc<Coordinator>) {
 }
 
 async fn advance(coordinator: &Coordinator, to: Timestamp, deadline: Instant) -> Result<Timestamp, Error> {
-    let kind = CatalogCommandKind::Hold(HoldCommand::AdvanceFloor { to });
-    match coordinator.change_catalog(RequestId::default(), "drover-gc".to_owned(), kind, deadline).await? {
-        CatalogReply::GcFloor(floor) => Ok(floor),
-        other => Err(Error::unknown(Reason::Internal, format!("unexpected reply from the catalog: {other:?}"))),
-    }
+    let command = op::catalog::advance_floor(to);
+    coordinator.change_catalog(RequestId::default(), "drover-gc".to_owned(), command, deadline).await
 }
 
 #[cfg(test)]

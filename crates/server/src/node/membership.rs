@@ -42,6 +42,6 @@ impl ReplicaPlan for CatalogPlan {
 
     fn tell(&self, kind: CatalogCommandKind, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
         let id = RequestId(rand::rng().random());
-        async move { self.coordinator.change_catalog(id, self.actor.clone(), kind, deadline).await.map(drop) }.boxed()
+        async move { self.coordinator.change_catalog(id, self.actor.clone(), kind, deadline).await }.boxed()
     }
 }

@@ -5,10 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_catalog::features::BASELINE;
-use drover_catalog::{
-    CHANGES_REPLICAS, CatalogCommandKind, CatalogReply, Heartbeat, MOVES_RANGES, RegisterNode, RequestId, Version,
-};
+use drover_catalog::{CHANGES_REPLICAS, CatalogCommandKind, Heartbeat, MOVES_RANGES, RegisterNode, RequestId, Version};
 use drover_coordinator::Replica;
+use drover_front::op;
 use drover_types::{ClusterId, Error, Reason, StoreId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
@@ -201,11 +200,10 @@ pub async fn announce(me: Announcement, known: watch::Sender<bool>) -> Error {
         };
         let id = RequestId(rand::rng().random());
         let deadline = Instant::now() + ATTEMPT_TIMEOUT;
-        let result = me.view.front.coordinator().change_catalog(id, actor.clone(), kind, deadline).await;
+        let command = op::catalog::presence(kind);
+        let result = me.view.front.coordinator().change_catalog(id, actor.clone(), command, deadline).await;
         let was_rising = is_rising;
-        if let Ok(CatalogReply::Registered { cluster_version, .. } | CatalogReply::Heard { cluster_version, .. }) =
-            &result
-        {
+        if let Ok(cluster_version) = &result {
             is_rising = *cluster_version < Some(BASELINE);
         }
         let result = result.map(drop);

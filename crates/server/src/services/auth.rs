@@ -8,7 +8,7 @@ use drover_catalog::access::{Access, AccessCommand, Token, TokenHash, TokenId, e
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_front::access_key::{self, CredentialKind};
 use drover_front::token::{self, Bearer};
-use drover_front::{Authority, Caller, Front, Identity, source};
+use drover_front::{Authority, Caller, Front, Identity, op, source};
 use drover_types::{Error, PhysicalMs, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::auth_server::Auth;
@@ -16,7 +16,7 @@ use drover_wire::{WireError, decode_role_change, decode_user_change, encode_gran
 use tonic::Request;
 
 use super::call::{self, Reply, respond};
-use super::command::{actor, deadline, has_changed, request_id};
+use super::command::{actor, deadline, request_id};
 
 pub(crate) struct AuthService(pub(crate) Arc<Front>, pub(crate) Arc<Authority>);
 
@@ -39,8 +39,8 @@ impl AuthService {
         deadline: Instant,
     ) -> Result<v1::AccessChanged, Error> {
         let actor = actor(caller.name().unwrap_or_default().to_owned());
-        let reply = self.0.run_catalog(id, actor, CatalogCommandKind::Access(command), deadline).await?;
-        Ok(v1::AccessChanged { changed: has_changed(reply)? })
+        let command = op::catalog::change(CatalogCommandKind::Access(command));
+        Ok(v1::AccessChanged { changed: self.0.run_catalog(id, actor, command, deadline).await? })
     }
 
     async fn list(&self, deadline: Instant) -> Result<v1::ListAccessResponse, Error> {

@@ -1,9 +1,9 @@
-//! The fields that management requests have in common, and the reply to their catalog commands.
+//! The fields that management requests have in common.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::{CatalogReply, RequestId};
+use drover_catalog::RequestId;
 use drover_types::{Error, Reason};
 
 /// Timeout for calls that specify none.
@@ -29,17 +29,4 @@ pub(super) fn request_id(bytes: &Bytes) -> Result<RequestId, Error> {
 /// The caller's name for the audit log.
 pub(super) fn actor(named: String) -> String {
     if named.is_empty() { "unnamed".to_owned() } else { named }
-}
-
-/// Whether a command that returns nothing else has changed the catalog.
-pub(super) fn has_changed(reply: CatalogReply) -> Result<bool, Error> {
-    match reply {
-        CatalogReply::Done { changed } => Ok(changed),
-        other => Err(unexpected_reply(&other)),
-    }
-}
-
-pub(super) fn unexpected_reply(reply: &CatalogReply) -> Error {
-    tracing::error!(?reply, "unexpected reply from the catalog");
-    Error::unknown(Reason::Internal, "unexpected reply from the catalog; the request may have been applied")
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drover_catalog::{CatalogCommandKind, CatalogReply, CatalogRow, CompatOutcome, CompatState, Version};
-use drover_front::Front;
+use drover_catalog::{CatalogCommandKind, CatalogRow, CompatOutcome, CompatState, Version};
+use drover_front::{Front, op};
 use drover_types::{Certainty, Error, NodeId, Reason};
 use drover_wire::CatalogPart;
 use drover_wire::proto::v1;
@@ -13,7 +13,7 @@ use drover_wire::proto::v1::compat_server::Compat;
 use tonic::Request;
 
 use super::call::{Reply, respond};
-use super::command::{actor, deadline, request_id, unexpected_reply};
+use super::command::{actor, deadline, request_id};
 
 /// `drover.v1.Compat`.
 pub struct CompatService(pub(crate) Arc<Front>);
@@ -28,10 +28,8 @@ impl CompatService {
     ) -> Result<v1::CompatResponse, Error> {
         let deadline = deadline(request.timeout_ms);
         let id = request_id(&request.request_id)?;
-        let (outcome, state) = match self.0.run_catalog(id, actor(request.actor), kind, deadline).await? {
-            CatalogReply::Compat { outcome, state } => (outcome, state),
-            other => return Err(unexpected_reply(&other)),
-        };
+        let (outcome, state) =
+            self.0.run_catalog(id, actor(request.actor), op::catalog::compat(kind), deadline).await?;
         let rows = self.0.coordinator().catalog_rows(CatalogPart::Nodes, u32::MAX, deadline).await;
         Ok(build_response(outcome, &state, rows.map_err(error_after_apply)?))
     }

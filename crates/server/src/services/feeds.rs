@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::feed::{FeedCommand, FeedName};
-use drover_catalog::{CatalogCommandKind, CatalogReply, HoldCommand, RequestId};
+use drover_catalog::{CatalogCommandKind, HoldCommand, RequestId};
 use drover_config::Config;
 use drover_coordinator::feeds::{FeedStatus, KEYSPACE_DROPPED};
 use drover_front::budget::Charge;
-use drover_front::{Caller, FeedBatch, FeedRequest, Front, Operation, Privilege, Session};
+use drover_front::{Caller, FeedBatch, FeedRequest, Front, Operation, Privilege, Session, op};
 use drover_types::{Error, Interval, KeyspaceId};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::feeds_server::Feeds;
@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt};
 use tonic::Request;
 
 use super::call::{Reply, ReplyStream, caller_of, grpc_timeout, respond, session_of, timeout_of};
-use super::command::{actor, invalid, request_id, unexpected_reply};
+use super::command::{actor, invalid, request_id};
 
 const DROP_ANY: Operation = Operation::new("Feeds/Drop for the feed of another user", &[Privilege::Operate]);
 
@@ -136,10 +136,8 @@ impl FeedsService {
         command: FeedCommand,
         deadline: Instant,
     ) -> Result<bool, Error> {
-        match self.front.run_catalog(id, actor, CatalogCommandKind::Hold(HoldCommand::Feed(command)), deadline).await? {
-            CatalogReply::Done { changed } => Ok(changed),
-            other => Err(unexpected_reply(&other)),
-        }
+        let command = op::catalog::change(CatalogCommandKind::Hold(HoldCommand::Feed(command)));
+        self.front.run_catalog(id, actor, command, deadline).await
     }
 }
 

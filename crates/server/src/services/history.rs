@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use drover_catalog::{CatalogCommandKind as Kind, CatalogReply, Hold, HoldCommand, RequestId};
-use drover_coordinator::Answer;
-use drover_front::Front;
+use drover_catalog::{CatalogCommandKind as Kind, Hold, HoldCommand, RequestId};
+use drover_front::{Front, op};
 use drover_types::{ClusterId, Error, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::history_server::History;
@@ -13,7 +12,7 @@ use drover_wire::{encode_changes_page, encode_cluster_history};
 use tonic::Request;
 
 use super::call::{self, Reply, grpc_timeout, respond};
-use super::command::{actor, has_changed, request_id, unexpected_reply};
+use super::command::{actor, request_id};
 use super::{last_backups, lineage};
 
 pub(crate) struct HistoryService(pub(crate) Arc<Front>, pub(crate) ClusterId);
@@ -25,19 +24,15 @@ impl HistoryService {
         if let HoldCommand::Set { at, or_later: true, .. } = &mut command {
             *at = self.0.coordinator().standby_snapshot(deadline).await?.unwrap_or(*at);
         }
-        match self.0.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline).await? {
-            CatalogReply::Hold(hold) => Ok(encode(&hold)),
-            other => Err(unexpected_reply(&other)),
-        }
+        let hold = self.0.run_catalog(id, actor(request.actor), op::catalog::set_hold(command), deadline).await?;
+        Ok(encode(&hold))
     }
 
     async fn renew(&self, request: v1::RenewHoldRequest, deadline: Instant) -> Result<v1::RenewHoldResponse, Error> {
         let command = renew_command(request, self.0.coordinator().next_timestamp(deadline).await?)?;
-        match self.0.run_catalog(RequestId::default(), actor(String::new()), Kind::Hold(command), deadline).await? {
-            CatalogReply::Hold(hold) => Ok(v1::RenewHoldResponse { hold: Some(encode(&hold)) }),
-            CatalogReply::Done { changed: false } => Ok(v1::RenewHoldResponse { hold: None }),
-            other => Err(unexpected_reply(&other)),
-        }
+        let command = op::catalog::renew_hold(command);
+        let hold = self.0.run_catalog(RequestId::default(), actor(String::new()), command, deadline).await?;
+        Ok(v1::RenewHoldResponse { hold: hold.as_deref().map(encode) })
     }
 
     async fn release(
@@ -46,9 +41,9 @@ impl HistoryService {
         deadline: Instant,
     ) -> Result<v1::ReleaseHoldResponse, Error> {
         let id = request_id(&request.request_id)?;
-        let command = HoldCommand::Release { name: request.name };
-        let reply = self.0.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline).await?;
-        Ok(v1::ReleaseHoldResponse { released: has_changed(reply)? })
+        let command = op::catalog::change(Kind::Hold(HoldCommand::Release { name: request.name }));
+        let released = self.0.run_catalog(id, actor(request.actor), command, deadline).await?;
+        Ok(v1::ReleaseHoldResponse { released })
     }
 
     pub(crate) async fn list(&self, deadline: Instant) -> Result<v1::ListHoldsResponse, Error> {
@@ -141,10 +136,6 @@ impl History for HistoryService {
     }
 
     async fn changes(&self, request: Request<v1::ChangesRequest>) -> Reply<v1::ChangesResponse> {
-        let encode = |answer| match answer {
-            Answer::Changes(page) => Ok(encode_changes_page(page)),
-            other => Err(super::kv::unexpected_reply(&other)),
-        };
-        call::execute(request, encode).await
+        call::execute(request, |answer| op::request::CHANGES.check(answer).map(encode_changes_page)).await
     }
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use drover_coordinator::Answer;
 use drover_front::Front;
-use drover_types::{Error, Outcome, Reason};
+use drover_front::op::request::{BATCH_GET, COMMIT, DELETE_RANGE, GET, LATEST_COMMIT_TS, SCAN, SETTLE, Scanned, WRITE};
+use drover_front::op::{Got, RangeDeleted};
+use drover_types::{Error, Outcome};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::kv_server::Kv;
 use futures::{StreamExt, TryStreamExt};
@@ -16,90 +18,52 @@ use super::multiplex;
 /// `drover.v1.Kv`.
 pub struct KvService(pub(crate) Arc<Front>);
 
-/// The error for a response of the wrong type, which is always a bug.
-pub(super) fn unexpected_reply(answer: &Answer) -> Error {
-    Error::unknown(Reason::Internal, format!("unexpected response: {answer:?}; the request may have been applied"))
-}
-
 pub(crate) fn get(answer: Answer) -> Result<v1::GetResponse, Error> {
-    match answer {
-        Answer::Get { version, read_ts } => Ok(drover_wire::get_response(version, read_ts)),
-        other => Err(unexpected_reply(&other)),
-    }
+    let Got { version, read_ts } = GET.check(answer)?;
+    Ok(drover_wire::get_response(version, read_ts))
 }
 
 pub(super) fn batch_get(answer: Answer) -> Result<v1::BatchGetResponse, Error> {
-    match answer {
-        Answer::BatchGet { versions, read_ts } => Ok(drover_wire::batch_get_response(versions, read_ts)),
-        other => Err(unexpected_reply(&other)),
-    }
+    let (versions, read_ts) = BATCH_GET.check(answer)?;
+    Ok(drover_wire::batch_get_response(versions, read_ts))
 }
 
 pub(crate) fn put(answer: Answer) -> Result<v1::PutResponse, Error> {
-    match answer {
-        Answer::Written(outcome) => drover_wire::put_response(&outcome),
-        other => Err(unexpected_reply(&other)),
-    }
+    drover_wire::put_response(&WRITE.check(answer)?)
 }
 
 pub(super) fn delete(answer: Answer) -> Result<v1::DeleteResponse, Error> {
-    match answer {
-        Answer::Written(outcome) => drover_wire::delete_response(&outcome),
-        other => Err(unexpected_reply(&other)),
-    }
+    drover_wire::delete_response(&WRITE.check(answer)?)
 }
 
 pub(super) fn compare_and_set(answer: Answer) -> Result<v1::CompareAndSetResponse, Error> {
-    match answer {
-        Answer::Written(outcome) => drover_wire::compare_and_set_response(outcome),
-        other => Err(unexpected_reply(&other)),
-    }
+    drover_wire::compare_and_set_response(WRITE.check(answer)?)
 }
 
 pub(super) fn atomic<T: TryFrom<Outcome, Error = Error>>(answer: Answer) -> Result<T, Error> {
-    match answer {
-        Answer::Written(outcome) => outcome.try_into(),
-        other => Err(unexpected_reply(&other)),
-    }
+    WRITE.check(answer)?.try_into()
 }
 
 pub(super) fn scan(answer: Answer) -> Result<v1::ScanResponse, Error> {
-    match answer {
-        Answer::Scan { entries, count, cursor, read_ts } => {
-            Ok(drover_wire::scan_response(entries, count, cursor, read_ts))
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let Scanned { entries, count, cursor, read_ts } = SCAN.check(answer)?;
+    Ok(drover_wire::scan_response(entries, count, cursor, read_ts))
 }
 
 pub(super) fn delete_range(answer: Answer) -> Result<v1::DeleteRangeResponse, Error> {
-    match answer {
-        Answer::RangeDeleted { deleted, cursor, commit_ts } => {
-            Ok(drover_wire::delete_range_response(deleted, cursor, commit_ts))
-        }
-        other => Err(unexpected_reply(&other)),
-    }
+    let RangeDeleted { deleted, next, commit_ts } = DELETE_RANGE.check(answer)?;
+    Ok(drover_wire::delete_range_response(deleted, next, commit_ts))
 }
 
 pub(super) fn latest_commit_ts(answer: Answer) -> Result<v1::LatestCommitTsResponse, Error> {
-    match answer {
-        Answer::LatestCommitTs(commit_ts) => Ok(drover_wire::latest_commit_ts_response(commit_ts)),
-        other => Err(unexpected_reply(&other)),
-    }
+    LATEST_COMMIT_TS.check(answer).map(drover_wire::latest_commit_ts_response)
 }
 
 pub(super) fn settle(answer: Answer) -> Result<v1::SettleResponse, Error> {
-    match answer {
-        Answer::Settled(outcome) => drover_wire::settle_response(&outcome),
-        other => Err(unexpected_reply(&other)),
-    }
+    drover_wire::settle_response(&SETTLE.check(answer)?)
 }
 
 pub(super) fn commit(answer: Answer) -> Result<v1::TxnCommitResponse, Error> {
-    match answer {
-        Answer::Committed(commit_ts) => Ok(v1::TxnCommitResponse { commit_ts: commit_ts.raw() }),
-        other => Err(unexpected_reply(&other)),
-    }
+    Ok(v1::TxnCommitResponse { commit_ts: COMMIT.check(answer)?.raw() })
 }
 
 #[tonic::async_trait]

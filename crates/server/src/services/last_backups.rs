@@ -1,19 +1,20 @@
 //! The calls of `drover.v1.History` on the last backup in each repository.
 
 use drover_catalog::{CatalogCommandKind as Kind, CatalogRow, HoldCommand, LastBackup, RequestId};
-use drover_front::Front;
+use drover_front::{Front, op};
 use drover_types::{Error, GroupId, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, WireError};
 
-use super::command::{actor, deadline, has_changed, request_id};
+use super::command::{actor, deadline, request_id};
 use crate::status::NodeView;
 
 pub(super) async fn record(front: &Front, request: v1::RecordBackupRequest) -> Result<v1::BackupsChanged, Error> {
     let deadline = deadline(request.timeout_ms);
     let command = record_command(request, front.coordinator().next_timestamp(deadline).await?)?;
-    let reply = front.run_catalog(RequestId::default(), actor(String::new()), Kind::Hold(command), deadline).await?;
-    Ok(v1::BackupsChanged { changed: has_changed(reply)? })
+    let command = op::catalog::change(Kind::Hold(command));
+    let changed = front.run_catalog(RequestId::default(), actor(String::new()), command, deadline).await?;
+    Ok(v1::BackupsChanged { changed })
 }
 
 /// Refuses a time in the future, which would hide a stopped schedule.
@@ -29,9 +30,9 @@ pub(super) fn record_command(request: v1::RecordBackupRequest, now: Timestamp) -
 
 pub(super) async fn retire(front: &Front, request: v1::RetireRepositoryRequest) -> Result<v1::BackupsChanged, Error> {
     let id = request_id(&request.request_id)?;
-    let command = HoldCommand::RetireRepository(request.repository);
-    let reply = front.run_catalog(id, actor(request.actor), Kind::Hold(command), deadline(request.timeout_ms)).await?;
-    Ok(v1::BackupsChanged { changed: has_changed(reply)? })
+    let command = op::catalog::change(Kind::Hold(HoldCommand::RetireRepository(request.repository)));
+    let changed = front.run_catalog(id, actor(request.actor), command, deadline(request.timeout_ms)).await?;
+    Ok(v1::BackupsChanged { changed })
 }
 
 pub(crate) async fn list(front: &Front, timeout_ms: u32) -> Result<v1::ListLastBackupsResponse, Error> {

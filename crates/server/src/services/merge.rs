@@ -7,10 +7,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::job::{JobOptions, SplitJob};
 use drover_catalog::{
-    CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, RequestId, Route, RouteMap, StartJob,
+    CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogRow, RequestId, Route, RouteMap, StartJob,
 };
 use drover_coordinator::JoinOutcome;
-use drover_front::{Caller, Front};
+use drover_front::{Caller, Front, op};
 use drover_report::hidden::StandIn;
 use drover_types::{CatalogVersion, Error, GroupId, Reason, RouteId};
 use drover_wire::proto::v1;
@@ -22,7 +22,7 @@ use tonic::Request;
 
 use super::call::{self, Reply, respond};
 use super::cluster::membership;
-use super::command::{actor, deadline, unexpected_reply};
+use super::command::{actor, deadline};
 use super::jobs::request::adjustment;
 use super::jobs::{Jobs, all_jobs, job_of};
 use super::mask::{Mask, masked, reveal};
@@ -99,27 +99,24 @@ impl MergeService {
         let Some(left) = map.route_before(key).filter(|left| left.id != right.id) else {
             return Ok(response(version, State::Merged(route_message(&self.front, right))));
         };
-        let kind = match self.next_step(&map, [left, right], options, deadline).await? {
-            Step::Follow(job) => return Ok(response(version, State::Moving(encode_job(&job)))),
-            Step::Start(kind, _) => *kind,
+        let actor = actor(request.actor.clone());
+        match self.next_step(&map, [left, right], options, deadline).await? {
+            Step::Follow(job) => Ok(response(version, State::Moving(encode_job(&job)))),
+            Step::Start(kind, _) => {
+                let job = self.front.run_catalog(new_id(), actor, op::catalog::job(*kind), deadline).await?;
+                Ok(response(version, State::Moving(encode_job(&job))))
+            }
             Step::Join => {
-                let kind =
-                    CatalogCommandKind::MergeRoutes { expected_version: version, left: left.id, right: right.id };
+                let merge = op::catalog::merge_routes(version, left.id, right.id);
                 let coordinator = self.front.coordinator();
                 // A request that the catalog refuses must not change the group.
-                coordinator.dry_run(new_id(), actor(request.actor.clone()), kind.clone(), deadline).await?;
+                coordinator.dry_run(new_id(), actor.clone(), merge.clone(), deadline).await?;
                 if let JoinOutcome::Waiting(why) = coordinator.join_routes(left, right, deadline).await? {
                     return Ok(response(version, State::Waiting(why)));
                 }
-                kind
-            }
-        };
-        match self.front.run_catalog(new_id(), actor(request.actor.clone()), kind, deadline).await? {
-            CatalogReply::Job(job) => Ok(response(version, State::Moving(encode_job(&job)))),
-            CatalogReply::Merged { version, route } => {
+                let (version, route) = self.front.run_catalog(new_id(), actor, merge, deadline).await?;
                 Ok(response(version, State::Merged(route_message(&self.front, &route))))
             }
-            other => Err(unexpected_reply(&other)),
         }
     }
 

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::{Route, RouteMap};
 use drover_coordinator::Repeat;
-use drover_front::Front;
+use drover_front::{Front, op};
 use drover_types::{CatalogVersion, Error, GroupId, Interval, Reason};
 use drover_wire::proto::v1;
-use drover_wire::{GroupOp, GroupReply, RangeFacts, encode_route};
+use drover_wire::{RangeFacts, encode_route};
 
 /// Timeout for a group to describe its ranges. A listing may incur it on every page.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,12 +43,7 @@ pub(super) async fn describe(
     intervals: Vec<Interval>,
     deadline: Instant,
 ) -> Result<Vec<RangeFacts>, Error> {
-    let count = intervals.len();
-    let dispatcher = front.coordinator().dispatcher();
-    match dispatcher.send(group, GroupOp::Describe { intervals }, Repeat::Read, deadline).await? {
-        GroupReply::Described(facts) if facts.len() == count => Ok(facts),
-        other => Err(Error::definite(Reason::Internal, format!("unexpected response from the group: {other:?}"))),
-    }
+    front.coordinator().dispatcher().send(group, op::group::describe(intervals), Repeat::Read, deadline).await
 }
 
 /// Encodes a route with its group's leader hint.

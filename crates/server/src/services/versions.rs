@@ -1,7 +1,7 @@
 //! The retained versions of a row: its changes since the oldest readable snapshot, and its value in that snapshot.
 
 use bytes::Bytes;
-use drover_front::{Answer, Request, Session};
+use drover_front::{Session, op};
 use drover_types::{Change, ChangesQuery, Error, Interval, KeyspaceId, Reason, Timestamp};
 use drover_wire::ScanPageRequest;
 
@@ -46,10 +46,10 @@ impl Row<'_> {
         let mut has_more = oldest < through;
         let mut _held = None;
         while has_more && changes.is_empty() {
-            let request = Request::Changes { query: query.clone(), timeout_ms: None }.in_keyspace(*keyspace);
+            let (request, expected) = op::request::changes(query.clone()).in_keyspace(*keyspace).split();
             let answer = Box::pin(session.run(request, None)).await?.answer;
             _held = Some(session.memory().receive(answer.memory_bytes())?);
-            let Answer::Changes(page) = answer else { return Err(super::kv::unexpected_reply(&answer)) };
+            let page = expected.check(answer)?;
             changes = page.changes;
             has_more = page.cursor.is_some();
             query.cursor = page.cursor;

@@ -18,9 +18,9 @@ use rand::RngExt;
 
 use super::position::{Position, Row, Token};
 use super::{broken, not_found};
-use crate::coordinator::unexpected_response;
+use crate::Coordinator;
 use crate::keyspace::Sender;
-use crate::{Answer, Coordinator};
+use crate::op::{self, Op};
 
 pub(super) const SCOPE: (Sender, KeyspaceId) = (Sender::Native, KeyspaceId::FEEDS);
 
@@ -144,9 +144,8 @@ impl Coordinator {
             let start_ts = self.next_timestamp(deadline).await?;
             let changes = change(&self.read_rows(Some(ids), start_ts, deadline).await?)?;
             let commit = request(TxnId(rand::rng().random()), start_ts, ids, changes);
-            match self.run(Request::Commit(commit), deadline).await {
-                Ok(Answer::Committed(commit_ts)) => return Ok(commit_ts),
-                Ok(other) => return Err(unexpected_response(&other)),
+            match self.call_on_rows(op::request::commit(commit), deadline).await {
+                Ok(commit_ts) => return Ok(commit_ts),
                 Err(error) if matches!(error.reason, Reason::TxnConflict | Reason::TxnAborted) => {}
                 Err(error) => return Err(error),
             }
@@ -168,12 +167,8 @@ impl Coordinator {
         let options = ReadOptions { read_ts: Some(at), timeout_ms: None };
         if let Some(ids) = ids {
             let keys = Vec::from_iter(ids.iter().copied().map(key));
-            return match self.run(Request::BatchGet { keys: keys.clone(), options }, deadline).await? {
-                Answer::BatchGet { versions, .. } => {
-                    keys.iter().zip(versions).filter_map(|(key, found)| Some(decode(key, &found?.value))).collect()
-                }
-                other => Err(unexpected_response(&other).for_read()),
-            };
+            let (versions, _) = self.call_on_rows(op::request::batch_get(keys.clone(), options), deadline).await?;
+            return keys.iter().zip(versions).filter_map(|(key, found)| Some(decode(key, &found?.value))).collect();
         }
         let mut rows = Rows::new();
         let mut cursor = None;
@@ -183,22 +178,18 @@ impl Coordinator {
             let [reverse, keys_only, prefixes_only, count_only] = [false; 4];
             let scan =
                 ScanPageRequest { interval, reverse, keys_only, prefixes_only, count_only, limits, cursor, options };
-            match self.run(Request::Scan(scan), deadline).await? {
-                Answer::Scan { entries, cursor: next, .. } => {
-                    let page = entries.iter().map(|entry| decode(&entry.key, &entry.version.value));
-                    rows.extend(page.collect::<Result<Rows, _>>()?);
-                    cursor = next;
-                }
-                other => return Err(unexpected_response(&other).for_read()),
-            }
+            let page = self.call_on_rows(op::request::scan(scan), deadline).await?;
+            let decoded = page.entries.iter().map(|entry| decode(&entry.key, &entry.version.value));
+            rows.extend(decoded.collect::<Result<Rows, _>>()?);
+            cursor = page.cursor;
             if cursor.is_none() {
                 return Ok(rows);
             }
         }
     }
 
-    async fn run(self: &Arc<Self>, request: Request, deadline: Instant) -> Result<Answer, Error> {
-        self.execute(SCOPE.0, request.in_keyspace(SCOPE.1), None, deadline, &|_| Ok(())).await
+    async fn call_on_rows<R>(self: &Arc<Self>, op: Op<Request, R>, deadline: Instant) -> Result<R, Error> {
+        self.call(op.in_keyspace(KeyspaceId::FEEDS), deadline).await
     }
 
     /// A broken feed has no row either. Only the catalog can tell it from a dropped one.

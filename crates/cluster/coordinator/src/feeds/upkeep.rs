@@ -8,14 +8,14 @@ use drover_catalog::feed::{Feed, FeedUpdate};
 use drover_catalog::{CatalogRow, RouteMap};
 use drover_guards::{self as guards, Guard};
 use drover_types::{Error, Reason, Timestamp};
-use drover_wire::{CatalogPart, ReadOptions, Request};
+use drover_wire::{CatalogPart, ReadOptions};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::broken;
 use super::position::Position;
-use crate::Coordinator;
-use crate::keyspace::{Layout, Sender};
+use crate::keyspace::Layout;
+use crate::{Coordinator, op};
 
 /// Why a feed is broken if a group no longer has its history. Only a lack of space makes a group give that up.
 pub const HISTORY_LOST: &str = "its history was collected when a disk ran short of space";
@@ -158,8 +158,8 @@ impl Coordinator {
         let keys = keys.into_iter().map(|key| if key.is_empty() { Bytes::from_static(&[0]) } else { key });
         let keys = Vec::from_iter(keys.filter(|key| feed.keys.contains(key) && self.limits().check_key(key).is_ok()));
         for key in keys {
-            let get = Request::Get { key, options: ReadOptions { read_ts: Some(at), timeout_ms: None } };
-            match self.execute(Sender::Native, get.in_keyspace(feed.keyspace), None, deadline, &|_| Ok(())).await {
+            let get = op::request::get(key, ReadOptions { read_ts: Some(at), timeout_ms: None });
+            match self.call(get.in_keyspace(feed.keyspace), deadline).await {
                 Err(error) if error.reason == Reason::SnapshotTooOld => return Ok(Some(HISTORY_LOST)),
                 read => drop(read?),
             }

@@ -6,47 +6,56 @@
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
 use drover_types::{
-    Change, End, Entry, Idempotency, Interval, KeyMapping, KeyspaceStep, ReadOp, ReadReply, ScanLimits, ScanPage,
-    ScanRequest, Timestamp, Versioned, WriteKind,
+    Change, End, Entry, Idempotency, Interval, KeyMapping, KeyspaceStep, ScanLimits, ScanPage, ScanRequest, Timestamp,
+    Versioned, WriteKind,
 };
-use drover_wire::GroupOp;
 
 use super::{Location, Target, merge, within_one_route};
 use crate::dispatch::CallError;
-use crate::reads::PointRead;
-use crate::routing::{Reader, unexpected};
+use crate::op::{self, Got};
+use crate::routing::Reader;
 
 /// How much one batch of a range delete copies ahead of the background copy.
 const BACKFILL: ScanLimits = ScanLimits { rows: 1_000, bytes: 1 << 20 };
 
 impl Reader<'_> {
     /// Reads one key, given its route keys on both sides.
-    pub(crate) async fn dual_point(
+    pub(crate) async fn dual_get(
         &mut self,
         primary: &Bytes,
         fallback: &Bytes,
-        read: PointRead,
-    ) -> Result<ReadReply, CallError> {
-        let PointRead::Get(mut read_ts) = read else {
-            return match self.point(primary, read).await? {
-                ReadReply::LatestCommitTs(None) => self.point(fallback, read).await,
-                reply => Ok(reply),
-            };
-        };
+        requested: Option<Timestamp>,
+    ) -> Result<Got, CallError> {
+        let mut read_ts = requested;
         loop {
             match (self.primary_version(primary, read_ts).await?, read_ts) {
-                (Some(version), None) if version.expire_at.is_some() => return self.point(primary, read).await,
+                (Some(version), None) if version.expire_at.is_some() => return self.get(primary, requested).await,
                 (Some(version), _) => {
                     let is_live = read_ts.is_none_or(|at| merge::is_live(&version, at));
-                    return Ok(ReadReply::Get { version: is_live.then_some(version), read_ts });
+                    return Ok(Got { version: is_live.then_some(version), read_ts });
                 }
-                (None, _) => match self.point(fallback, PointRead::Get(read_ts)).await? {
+                (None, _) => {
+                    let got = self.get(fallback, read_ts).await?;
+                    if got.read_ts == read_ts {
+                        return Ok(got);
+                    }
                     // The fallback chose a snapshot because its value has expired. The primary may have been written
                     // between its read and the expiry, so read both at that snapshot.
-                    ReadReply::Get { read_ts: chosen, .. } if chosen != read_ts => read_ts = chosen,
-                    reply => return Ok(reply),
-                },
+                    read_ts = got.read_ts;
+                }
             }
+        }
+    }
+
+    /// The commit timestamp of a key's newest version on either side.
+    pub(crate) async fn dual_latest_commit_ts(
+        &mut self,
+        primary: &Bytes,
+        fallback: &Bytes,
+    ) -> Result<Option<Timestamp>, CallError> {
+        match self.latest_commit_ts(primary).await? {
+            Some(latest) => Ok(Some(latest)),
+            None => self.latest_commit_ts(fallback).await,
         }
     }
 
@@ -56,11 +65,8 @@ impl Reader<'_> {
         key: &Bytes,
         read_ts: Option<Timestamp>,
     ) -> Result<Option<Versioned>, CallError> {
-        let op = ReadOp::PrimaryGet { keys: vec![key.clone()], read_ts: read_ts.unwrap_or(Timestamp::MAX) };
-        match self.read(key, op).await? {
-            ReadReply::BatchGet { mut versions } if versions.len() == 1 => Ok(versions.remove(0)),
-            other => Err(unexpected(&other)),
-        }
+        let op = op::read::primary_get(vec![key.clone()], read_ts.unwrap_or(Timestamp::MAX));
+        Ok(self.read(key, op).await?.pop().flatten())
     }
 
     /// Scans user keys that lie in one route on each side. The page may hold twice the limits.
@@ -70,8 +76,8 @@ impl Reader<'_> {
         fallback: &KeyMapping,
         request: &ScanRequest,
     ) -> Result<ScanPage, CallError> {
-        let newer = self.scan(primary, request, ReadOp::PrimaryScan).await?;
-        let older = self.scan(fallback, request, ReadOp::Scan).await?;
+        let newer = self.scan(primary, request, op::read::primary_scan).await?;
+        let older = self.scan(fallback, request, op::read::scan).await?;
         Ok(merge::scans(newer, older, request.read_ts, request.reverse))
     }
 
@@ -136,29 +142,23 @@ impl Reader<'_> {
             count_only,
             limits: BACKFILL,
         };
-        let page = self.scan(fallback, &request, ReadOp::Scan).await?;
+        let page = self.scan(fallback, &request, op::read::scan).await?;
         if !page.entries.is_empty() {
             let copy = |Entry { key, version }| {
                 Change::new(primary.route_key(&key), version.commit_ts, Some(version.value), version.expire_at)
             };
             let step = KeyspaceStep::Backfill(page.entries.into_iter().map(copy).collect());
-            let op = GroupOp::Keyspace { step, observed_version: self.routes.version() };
+            let op = op::group::keyspace_step(step, self.routes.version());
             self.call(&primary.route_key(keys.start()), op).await?;
         }
         Ok(page.cursor.map_or_else(|| request.interval.end().clone(), |next| End::Key(next.0)))
     }
 
     async fn has_version(&mut self, key: &Bytes) -> Result<bool, CallError> {
-        match self.point(key, PointRead::LatestCommitTs).await? {
-            ReadReply::LatestCommitTs(commit_ts) => Ok(commit_ts.is_some()),
-            other => Err(unexpected(&other)),
-        }
+        Ok(self.latest_commit_ts(key).await?.is_some())
     }
 
     pub(super) async fn has_outcome(&mut self, key: &Bytes, idempotency: &Idempotency) -> Result<bool, CallError> {
-        match self.read(key, ReadOp::HasOutcome { key: key.clone(), idempotency: idempotency.clone() }).await? {
-            ReadReply::HasOutcome(found) => Ok(found),
-            other => Err(unexpected(&other)),
-        }
+        self.read(key, op::read::has_outcome(key.clone(), idempotency.clone())).await
     }
 }

@@ -8,15 +8,14 @@ use bytes::Bytes;
 use drover_fsm::{DueRecords, RecordClass, RemoteLocks, UnfinishedTxn};
 use drover_raftgroup::Group;
 use drover_seams::blocking;
-use drover_types::{
-    Attempt, End, Error, GroupId, Interval, LockInfo, ReadOp, ReadReply, Reason, Timestamp, TxnId, TxnStatus,
-};
-use drover_wire::{GroupOp, GroupReply};
+use drover_types::{Attempt, End, Error, GroupId, Interval, LockInfo, Reason, Timestamp, TxnId, TxnStatus};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use rand::seq::SliceRandom;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
+use crate::op;
+use crate::op::read::Locks;
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::held::Held;
@@ -142,12 +141,11 @@ impl Coordinator {
             drop(routes);
             let interval = Interval::new(start.clone(), route.interval.end().clone())
                 .map_err(|error| Error::definite(Reason::Internal, error.to_string()))?;
-            let op = GroupOp::Read { op: ReadOp::Locks { interval, limit }, observed_version: Some(version) };
+            let op = op::read::locks(interval, limit).routed_by(version);
             match self.dispatcher().send_routed(route.group, op, Repeat::Read, &mut attempts, deadline).await {
-                Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
+                Ok(Locks { locks, resume }) => {
                     return Ok((locks, resume.or(route.interval.end().as_key().cloned())));
                 }
-                Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error) | CallError::Blocked(error)) => return Err(error),
                 Err(CallError::Misrouted(_) | CallError::Fenced(_)) => {
                     self.newer_routes(version, &mut backoff, &attempts, deadline).await?

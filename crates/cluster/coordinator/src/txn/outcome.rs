@@ -7,14 +7,17 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_types::{
-    Attempt, Error, KeyRole, KeyspaceId, Outcome, ReadOp, ReadReply, Reason, RollbackCause, Timestamp, TxnHeartbeat,
-    TxnId, TxnRef, TxnRollback, TxnStatus, TxnWrite,
+    Attempt, Error, KeyRole, KeyspaceId, Reason, RollbackCause, Timestamp, TxnHeartbeat, TxnId, TxnRef, TxnRollback,
+    TxnStatus,
 };
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::{Layout, Scope};
-use crate::routing::{Backoff, Reader, unexpected};
+use crate::op;
+use crate::op::read::TxnLookup;
+use crate::op::write::{Claim, Decision, Locking};
+use crate::routing::{Backoff, Reader};
 
 impl Coordinator {
     /// Reads a transaction's status from its primary's group.
@@ -61,14 +64,14 @@ impl Coordinator {
         let rollback = |primary, role| TxnRollback { txn, start_ts, primary, cause: RollbackCause::Asked, role };
         // This read checks the map's version, which apply skips when it answers from a record.
         Box::pin(self.find_txn(Scope::Keyspace(keyspace), id, &primary, deadline)).await?;
-        match self.roll_back(keyspace, rollback(primary.clone(), KeyRole::Claimed), deadline).await? {
-            Outcome::TxnOtherPrimary { primary } => {
-                self.txn_step(TxnWrite::Rollback(rollback(primary.clone(), KeyRole::Primary)), deadline).await?;
+        let claimed = op::write::roll_back_claimed(rollback(primary.clone(), KeyRole::Claimed));
+        match self.roll_back(keyspace, claimed, deadline).await? {
+            Claim::OtherPrimary(primary) => {
+                self.txn_step(op::write::roll_back(rollback(primary.clone(), KeyRole::Primary)), deadline).await?;
                 self.stored_status(id, &primary, deadline).await
             }
-            Outcome::TxnRolledBack => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
-            Outcome::TxnCommitted { .. } => self.read_txn_status(keyspace, id, &primary, deadline).await,
-            other => Err(unexpected_response(&other)),
+            Claim::Decided(Decision::RolledBack) => Ok(TxnStatus::RolledBack { through: Attempt::MAX }),
+            Claim::Decided(Decision::Committed(_)) => self.read_txn_status(keyspace, id, &primary, deadline).await,
         }
     }
 
@@ -89,10 +92,9 @@ impl Coordinator {
         let TxnStatus::Prepared { attempt, start_ts, .. } = status else { return Ok(status) };
         let txn = TxnRef { id, attempt };
         let heartbeat = TxnHeartbeat { txn, primary: primary.clone(), ttl_ms: self.lock_ttl_ms() };
-        match self.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
-            Ok(Outcome::TxnLocked { expire_at, .. }) => Ok(TxnStatus::Prepared { attempt, start_ts, expire_at }),
-            Ok(Outcome::TxnCommitted { .. }) => self.stored_status(id, &primary, deadline).await,
-            Ok(other) => Err(unexpected_response(&other)),
+        match self.txn_step(op::write::heartbeat(heartbeat), deadline).await {
+            Ok(Locking::Locked { expire_at, .. }) => Ok(TxnStatus::Prepared { attempt, start_ts, expire_at }),
+            Ok(Locking::Committed(_)) => self.stored_status(id, &primary, deadline).await,
             Err(error) if error.reason == Reason::TxnAborted => self.stored_status(id, &primary, deadline).await,
             Err(error) => Err(error),
         }
@@ -153,13 +155,12 @@ impl Reader<'_> {
         mut role: KeyRole,
     ) -> Result<(TxnStatus, Bytes), CallError> {
         loop {
-            match self.read(&key, ReadOp::TxnStatus { id, primary: key.clone(), role }).await? {
-                ReadReply::TxnStatus(status) => return Ok((status, key)),
-                ReadReply::TxnOtherPrimary { primary } if role == KeyRole::Claimed => {
+            match self.read(&key, op::read::txn_status(id, key.clone(), role)).await? {
+                TxnLookup::Status(status) => return Ok((status, key)),
+                TxnLookup::OtherPrimary(primary) => {
                     key = primary;
                     role = KeyRole::Primary;
                 }
-                other => return Err(unexpected(&other)),
             }
         }
     }

@@ -12,8 +12,10 @@ use drover_types::{
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::coordinator::{Coordinator, unexpected_response};
+use crate::coordinator::Coordinator;
 use crate::keyspace::Scope;
+use crate::op::write::Decision;
+use crate::op::{self, Op};
 use crate::txn::held::Held;
 use crate::txn::plan::{partition_keys, partition_keys_by_route};
 
@@ -106,13 +108,10 @@ impl Coordinator {
             let primary = lock.primary.clone();
             let rollback = TxnRollback { txn, start_ts, primary, cause, role: KeyRole::Primary };
             let is_other_attempt = |at| matches!(status, TxnStatus::Committed { commit_ts, .. } if commit_ts == at);
-            return match self.txn_step(TxnWrite::Rollback(rollback), deadline).await {
+            return match self.txn_step(op::write::roll_back(rollback), deadline).await {
                 // Read the status again to learn which attempt committed.
-                Ok(Outcome::TxnCommitted { commit_ts }) if !is_other_attempt(commit_ts) => continue,
-                Ok(Outcome::TxnRolledBack | Outcome::TxnCommitted { .. }) => {
-                    Ok(Resolution::Resolved(Verdict::RolledBack))
-                }
-                Ok(other) => Err(unexpected_response(&other)),
+                Ok(Decision::Committed(commit_ts)) if !is_other_attempt(commit_ts) => continue,
+                Ok(Decision::RolledBack | Decision::Committed(_)) => Ok(Resolution::Resolved(Verdict::RolledBack)),
                 // A heartbeat has just extended the lock.
                 Err(error) if error.reason == Reason::FailedPrecondition => Ok(Resolution::Pending(lock.expire_at)),
                 Err(error) => Err(error),
@@ -129,7 +128,7 @@ impl Coordinator {
         committed: &drover_fsm::UnfinishedTxn,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let finish = |txn| TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() });
+        let finish = |txn| op::write::step(TxnWrite::Finish(TxnFinish { txn, primary: committed.primary.clone() }));
         if committed.txn.attempt.number > 1 && is_injected(InjectedBug::EarlierAttempt) {
             let mut earlier = committed.txn;
             earlier.attempt.number -= 1;
@@ -153,20 +152,21 @@ impl Coordinator {
         }
         // Finish last, because it allows the commit record to be collected. A lock that outlived the record would be
         // rolled back although its transaction committed.
-        self.txn_step(finish(committed.txn), deadline).await.map(|_| ())
+        self.txn_step(finish(committed.txn), deadline).await
     }
 
     /// Resolves keys that were partitioned into one group. Falls back to one key at a time if a move separates them.
     pub(super) async fn resolve_keys(&self, resolve: TxnResolve, deadline: Instant) -> Result<(), Error> {
+        let step = |resolve| op::write::step(TxnWrite::Resolve(resolve));
         tokio::select! {
             biased;
             // Once the keys span groups, no group accepts the whole batch.
             () = self.wait_until_separated(&resolve.keys) => {}
-            resolved = self.txn_step(TxnWrite::Resolve(resolve.clone()), deadline) => return resolved.map(|_| ()),
+            resolved = self.txn_step(step(resolve.clone()), deadline) => return resolved,
         }
         for key in &resolve.keys {
             let one = TxnResolve { keys: vec![key.clone()], ..resolve.clone() };
-            self.txn_step(TxnWrite::Resolve(one), deadline).await?;
+            self.txn_step(step(one), deadline).await?;
         }
         Ok(())
     }
@@ -179,18 +179,20 @@ impl Coordinator {
     }
 
     /// Runs a transaction step, routed by its first key. The step must be idempotent.
-    pub(super) async fn txn_step(&self, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {
-        self.txn_step_in(Scope::RouteKeys, step, deadline).await
+    pub(super) async fn txn_step<R>(&self, op: Op<TxnWrite, R>, deadline: Instant) -> Result<R, Error> {
+        let (step, expected) = op.split();
+        expected.check_outcome(self.txn_step_in(Scope::RouteKeys, step, deadline).await?)
     }
 
     /// Runs a rollback whose primary is a user key, in the one place where the transaction can commit.
-    pub(super) async fn roll_back(
+    pub(super) async fn roll_back<R>(
         &self,
         keyspace: KeyspaceId,
-        rollback: TxnRollback,
+        rollback: Op<TxnWrite, R>,
         deadline: Instant,
-    ) -> Result<Outcome, Error> {
-        self.txn_step_in(Scope::Keyspace(keyspace), TxnWrite::Rollback(rollback), deadline).await
+    ) -> Result<R, Error> {
+        let (step, expected) = rollback.split();
+        expected.check_outcome(self.txn_step_in(Scope::Keyspace(keyspace), step, deadline).await?)
     }
 
     async fn txn_step_in(&self, scope: Scope, step: TxnWrite, deadline: Instant) -> Result<Outcome, Error> {

@@ -5,16 +5,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_raftgroup::{WATCH_LEASE, WATCH_POLL_WAIT};
-use drover_types::watch::{SpanPage, SpanRead, WatchOp};
-use drover_types::{Error, GroupId, NodeId, ReadOp, ReadReply};
-use drover_wire::{GroupOp, GroupReply};
+use drover_types::watch::{SpanPage, SpanRead};
+use drover_types::{Error, GroupId, NodeId, ReadOp};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hub::Hub;
-use crate::coordinator::unexpected_response;
+use crate::dispatch::{Attempts, CallError};
+use crate::op::read::Hints;
+use crate::op::{self, Op};
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 
@@ -98,10 +99,8 @@ impl Calls {
         let (spans, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         // The short attempts of `Repeat::Read` might never suffice for a large event. The round retries anyway.
         let repeat = if spans.iter().any(|span| span.max_bytes > BATCH_BYTES) { Repeat::Never } else { Repeat::Read };
-        let op = ReadOp::Watch(WatchOp::Read { node: self.node, spans });
-        let pages = match self.call(op, repeat, READ_TIMEOUT).await {
-            Ok(GroupReply::Read(ReadReply::WatchPages(pages))) if pages.len() == replies.len() => pages,
-            Ok(other) => vec![Err(unexpected_response(&other)); replies.len()],
+        let pages = match self.call(op::read::watch_spans(self.node, spans), repeat, READ_TIMEOUT).await {
+            Ok(pages) => pages,
             Err(error) => vec![Err(error.for_read()); replies.len()],
         };
         for (reply, page) in replies.into_iter().zip(pages) {
@@ -115,10 +114,11 @@ impl Calls {
         let mut backoff = Backoff::default();
         loop {
             // With `Repeat::Read`, a lost response would go unnoticed, and the wait would count as latency.
-            let (term, hints, pages) = match self.call(self.poll(last_term), Repeat::Never, WATCH_POLL_WAIT * 2).await {
-                Ok(GroupReply::Read(ReadReply::WatchHints { term, hints, pages })) => (term, hints, pages),
-                failed => {
-                    tracing::debug!(group = %self.group, ?failed, "a poll for hints failed");
+            let polled = self.call(self.poll(last_term), Repeat::Never, WATCH_POLL_WAIT * 2).await;
+            let Hints { term, hints, pages } = match polled {
+                Ok(hints) => hints,
+                Err(error) => {
+                    tracing::debug!(group = %self.group, %error, "a poll for hints failed");
                     last_term = 0;
                     tokio::time::sleep(backoff.next()).await;
                     continue;
@@ -135,16 +135,18 @@ impl Calls {
     }
 
     /// A local leader does not read ahead, since that would save no round trip.
-    fn poll(&self, term: u64) -> ReadOp {
+    fn poll(&self, term: u64) -> Op<ReadOp, Hints> {
         let coordinator = &self.hub.coordinator;
         let node = self.node;
         let is_remote = coordinator.dispatcher().believed_leader(self.group) != Some(node);
-        if is_remote { ReadOp::WatchAhead { node, term } } else { ReadOp::Watch(WatchOp::Poll { node, term }) }
+        if is_remote { op::read::watch_ahead(node, term) } else { op::read::watch_poll(node, term) }
     }
 
     #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline of a call")]
-    async fn call(&self, op: ReadOp, repeat: Repeat, timeout: Duration) -> Result<GroupReply, Error> {
-        let op = GroupOp::Read { op, observed_version: None };
-        self.hub.coordinator.dispatcher().send(self.group, op, repeat, Instant::now() + timeout).await
+    async fn call<R>(&self, op: Op<ReadOp, R>, repeat: Repeat, timeout: Duration) -> Result<R, Error> {
+        let dispatcher = self.hub.coordinator.dispatcher();
+        let mut attempts = Attempts::default();
+        let reply = dispatcher.send_routed(self.group, op.unrouted(), repeat, &mut attempts, Instant::now() + timeout);
+        reply.await.map_err(CallError::into_error)
     }
 }

@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 use drover_catalog::RouteMap;
 use drover_types::watch::{Event, Position, SpanPage};
 use drover_types::{Error, KeyspaceId, Marker, Versioned};
-use drover_wire::{ReadOptions, Request};
+use drover_wire::ReadOptions;
 use futures::stream::{FuturesOrdered, StreamExt};
 use tokio::sync::SemaphorePermit;
 
 use super::hub::Hub;
 use super::link::READ_TIMEOUT;
-use crate::Answer;
-use crate::coordinator::unexpected_response;
-use crate::keyspace::{Layout, Sender};
+use crate::keyspace::Layout;
+use crate::op;
 
 /// Lookups that a node runs at once. Their size is unknown, so no reservation covers them.
 pub(super) const CONCURRENT_LOOKUPS: usize = 8;
@@ -90,11 +89,7 @@ async fn look_up(
     // The wait for other watches does not count, or enough of them would make every lookup time out.
     let deadline = Instant::now() + READ_TIMEOUT;
     let options = ReadOptions { read_ts: Some(position.resolved()), timeout_ms: None };
-    let get = Request::Get { key: position.key, options }.in_keyspace(keyspace);
-    match hub.coordinator.execute(Sender::Native, get, None, deadline, &|_| Ok(())).await? {
-        Answer::Get { version, .. } => {
-            Ok((index, version.filter(|version| version.expire_at.is_none_or(|at| at > position.ts)), turn))
-        }
-        other => Err(unexpected_response(&other)),
-    }
+    let get = op::request::get(position.key, options).in_keyspace(keyspace);
+    let version = hub.coordinator.call(get, deadline).await?.version;
+    Ok((index, version.filter(|version| version.expire_at.is_none_or(|at| at > position.ts)), turn))
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_coordinator::{Dispatcher, GroupDirectory, Repeat, RouteCache};
+use drover_coordinator::{Dispatcher, GroupDirectory, Repeat, RouteCache, op};
 use drover_types::{Error, GroupId, NodeId, Reason};
-use drover_wire::{GroupOp, GroupReply, encode_group_response};
+use drover_wire::{GroupReply, encode_group_response};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -53,8 +53,8 @@ impl World {
         Self { dispatcher: Dispatcher::new(ME, directory, peers, RouteCache::unknown()), servers, _dir: dir }
     }
 
-    async fn forget_jobs(&self, limit: Duration) -> Result<GroupReply, Error> {
-        let op = GroupOp::ForgetJobs { below: drover_types::JobId(1) };
+    async fn forget_jobs(&self, limit: Duration) -> Result<bool, Error> {
+        let op = op::group::forget_jobs(drover_types::JobId(1));
         self.dispatcher.send(GROUP, op, Repeat::Recognised, Instant::now() + limit).await
     }
 }
@@ -76,7 +76,7 @@ async fn an_unresponsive_node_is_tried_last_on_the_next_request() {
     world.dispatcher.answered_as_leader(GROUP, FIRST);
     let error = world.forget_jobs(Duration::from_millis(300)).await.unwrap_err();
     assert!(matches!(error.reason, Reason::Timeout | Reason::TimeoutIndefinite), "{error}");
-    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupReply::Moved(true));
+    assert!(world.forget_jobs(TIMEOUT).await.unwrap());
     assert_eq!(*asked.lock(), 1, "the silent node is not tried again");
     assert_eq!(world.dispatcher.believed_leader(GROUP), Some(SECOND));
 }
@@ -93,6 +93,6 @@ async fn a_follower_forwards_a_request_to_an_unreachable_leader() {
         async move { encode_group_response(answer) }.boxed()
     });
     let world = World::start([(FIRST, None), (SECOND, Some(follows))]).await;
-    assert_eq!(world.forget_jobs(TIMEOUT).await.unwrap(), GroupReply::Moved(true));
+    assert!(world.forget_jobs(TIMEOUT).await.unwrap());
     assert_eq!(*asked.lock(), [false, true]);
 }

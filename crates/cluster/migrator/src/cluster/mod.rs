@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::job::{BaseChecksum, JobEvent, SplitJob};
 use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_coordinator::op::{self, Op};
 use drover_coordinator::{Coordinator, GroupDirectory, Repeat};
 use drover_fsm::moving::{ExportRequest, Exported, ImportJob, MoveFacts};
 use drover_fsm::{
@@ -22,8 +23,8 @@ use drover_guards::Moment;
 use drover_raftgroup::reached;
 use drover_transport::{NodeService, PeerPool};
 use drover_types::{Error, GroupId, Interval, JobId, NodeId, Reason, Timestamp};
+use drover_wire::GroupOp;
 use drover_wire::proto::v1::{ImportRangeVersionsRequest, ImportRangeVersionsResponse};
-use drover_wire::{GroupOp, GroupReply};
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 
@@ -83,38 +84,28 @@ impl Cluster {
 
     /// Reads a group's current replicated state for `job`.
     pub(crate) async fn observe(&self, group: GroupId, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
-        match self.call(group, GroupOp::ObserveMove { job }, Repeat::Read, deadline).await? {
-            GroupReply::MoveFacts(facts) => Ok(decode_move_facts(facts)?),
-            other => Err(unexpected_response(&other)),
-        }
+        let facts = self.call(group, op::group::observe_move(job), Repeat::Read, deadline).await?;
+        Ok(decode_move_facts(facts)?)
     }
 
     /// Proposes a move step that carries no rows. The step is idempotent.
     pub(crate) async fn step(&self, group: GroupId, command: &MoveCommand, deadline: Instant) -> Result<(), Error> {
         let crash = MoveCrash::of(&command.step);
         reached(crash.point(Moment::Unsent)).await;
-        let op = GroupOp::MoveStep { command: encode_move_command(command) };
-        let answer = self.call(group, op, Repeat::Recognised, deadline).await?;
+        self.call(group, op::group::move_step(encode_move_command(command)), Repeat::Recognised, deadline).await?;
         reached(crash.point(Moment::Answered)).await;
-        match answer {
-            GroupReply::Moved(_) => Ok(()),
-            other => Err(unexpected_response(&other)),
-        }
+        Ok(())
     }
 
     /// Makes a group drop its markers for jobs with ids less than `below`.
     pub(crate) async fn forget(&self, group: GroupId, below: JobId, deadline: Instant) -> Result<(), Error> {
-        self.call(group, GroupOp::ForgetJobs { below }, Repeat::Recognised, deadline).await.map(drop)
+        self.call(group, op::group::forget_jobs(below), Repeat::Recognised, deadline).await.map(drop)
     }
 
     /// Estimates the size of a range's rows in a group's store, in bytes.
     pub(crate) async fn size(&self, group: GroupId, interval: &Interval, deadline: Instant) -> Result<u64, Error> {
-        match self.call(group, GroupOp::Describe { intervals: vec![interval.clone()] }, Repeat::Read, deadline).await? {
-            GroupReply::Described(facts) => {
-                Ok(facts.iter().map(|facts| facts.row_bytes.max(facts.approximate_bytes)).sum())
-            }
-            other => Err(unexpected_response(&other)),
-        }
+        let facts = self.call(group, op::group::describe(vec![interval.clone()]), Repeat::Read, deadline).await?;
+        Ok(facts.iter().map(|facts| facts.row_bytes.max(facts.approximate_bytes)).sum())
     }
 
     /// Records a job event in the catalog.
@@ -135,7 +126,7 @@ impl Cluster {
         deadline: Instant,
     ) -> Result<(), Error> {
         let actor = format!("node {}", self.parts.node);
-        self.parts.coordinator.change_catalog(request, actor, kind, deadline).boxed().await.map(drop)
+        self.parts.coordinator.change_catalog(request, actor, kind, deadline).boxed().await
     }
 
     /// Fetches a timestamp above all previously issued ones.
@@ -159,10 +150,9 @@ impl Cluster {
     ) -> Result<BaseChecksum, Error> {
         let mut last = no_replica(group);
         for node in self.reachable_first(group, Prefer::SameFollower, &Lag::new()) {
-            let op = GroupOp::SumRange { job, armed_at };
+            let op = op::group::sum_range(job, armed_at);
             match self.parts.coordinator.dispatcher().send_to(node, group, op, deadline).boxed().await {
-                Ok(GroupReply::RangeSum(checksum)) => return Ok(checksum),
-                Ok(other) => return Err(unexpected_response(&other)),
+                Ok(checksum) => return Ok(checksum),
                 Err(failure) => last = failure.into_error(),
             }
         }
@@ -304,15 +294,14 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn call(
+    pub(crate) async fn call<R>(
         &self,
         group: GroupId,
-        op: GroupOp,
+        op: Op<GroupOp, R>,
         repeat: Repeat,
         deadline: Instant,
-    ) -> Result<GroupReply, Error> {
-        // Boxed, like all calls in this file: the nested borrows are too deep for a spawned task's type.
-        self.parts.coordinator.dispatcher().send(group, op, repeat, deadline).boxed().await
+    ) -> Result<R, Error> {
+        self.parts.coordinator.dispatcher().send(group, op, repeat, deadline).await
     }
 
     /// The group's member nodes, in the order to try them.
@@ -356,10 +345,6 @@ fn in_order(
 
 fn no_replica(group: GroupId) -> Error {
     Error::definite(Reason::UnknownGroup, format!("no node is known to hold group {group}; nothing happened"))
-}
-
-fn unexpected_response(answer: &GroupReply) -> Error {
-    Error::unknown(Reason::Internal, format!("unexpected response to a move step: {answer:?}"))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use drover_transport::{
 };
 use drover_types::{CatalogVersion, ClusterId, Error, JobEpoch, ReplicaId, RouteId, ShardId, StoreId};
 use drover_wire::proto::v1;
-use drover_wire::{decode_group_request, encode_group_response};
+use drover_wire::{GroupReply, decode_group_request, encode_group_response};
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;

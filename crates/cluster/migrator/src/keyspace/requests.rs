@@ -6,12 +6,14 @@ use bytes::Bytes;
 use drover_catalog::keyspace::{KeyspaceCommand, Keyspaces};
 use drover_catalog::standby::Fence;
 use drover_catalog::{CatalogCommandKind, RequestId};
+use drover_coordinator::op::read::Locks;
+use drover_coordinator::op::{self, Op};
 use drover_coordinator::{Repeat, is_misrouted};
 use drover_types::{
     CatalogVersion, Change, ChangesCursor, ChangesPage, ChangesQuery, Error, GroupId, Interval, KeyspaceStep, LockInfo,
-    ReadOp, ReadReply, Reason, Summary, Timestamp,
+    ReadOp, Reason, Summary, Timestamp,
 };
-use drover_wire::{GroupCall, GroupOp, GroupReply, decode_group_response, encode_group_request};
+use drover_wire::{GroupCall, GroupOp, decode_group_response, encode_group_request};
 use futures::FutureExt;
 
 use super::Driver;
@@ -61,13 +63,14 @@ impl Driver<'_> {
         self.cluster.fresh_timestamp(Instant::now() + TIMEOUT).await
     }
 
-    async fn call(&self, group: GroupId, op: GroupOp, deadline: Instant) -> Result<GroupReply, Error> {
+    async fn call<R>(&self, group: GroupId, op: Op<GroupOp, R>, deadline: Instant) -> Result<R, Error> {
         let parts = &self.cluster.parts;
         let is_local = self.cluster.directory().running(group).is_some_and(|replica| replica.is_leader());
-        if is_local && matches!(op, GroupOp::Keyspace { .. }) {
+        if is_local && matches!(op.untyped(), GroupOp::Keyspace { .. }) {
             // Unlike the dispatcher, the node's service refuses a backfill when the disk is full.
+            let (op, expected) = op.split();
             let request = encode_group_request(&GroupCall { group, timeout_ms: TIMEOUT_MS, pass_on: false, op });
-            return decode_group_response(parts.here.group_call(request).await);
+            return expected.check(decode_group_response(parts.here.group_call(request).await)?);
         }
         self.cluster.call(group, op, Repeat::Read, deadline).await
     }
@@ -76,11 +79,11 @@ impl Driver<'_> {
 #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
 impl Requests<'_> {
     /// Sends an operation for the part of `interval` in its first route. Returns the reply and the rest.
-    async fn send(
+    async fn send<R: Send + 'static>(
         &self,
         interval: &Interval,
-        operation: &(dyn Fn(Interval, CatalogVersion) -> GroupOp + Sync),
-    ) -> Result<(GroupReply, Option<Interval>), Error> {
+        operation: &(dyn Fn(Interval, CatalogVersion) -> Op<GroupOp, R> + Sync),
+    ) -> Result<(R, Option<Interval>), Error> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let catalog = self.driver.catalog();
@@ -103,7 +106,7 @@ impl Requests<'_> {
 
     /// Logs a step for each route of `interval`, in key order.
     pub(super) async fn log(&self, interval: &Interval, step: fn(Interval) -> KeyspaceStep) -> Result<(), Error> {
-        let operation = |part, observed_version| GroupOp::Keyspace { step: step(part), observed_version };
+        let operation = |part, observed_version| op::group::keyspace_step(step(part), observed_version);
         let mut rest = Some(interval.clone());
         while let Some(interval) = rest {
             (_, rest) = self.send(&interval, &operation).await?;
@@ -117,7 +120,7 @@ impl Requests<'_> {
             let interval = Interval::point(first.key.clone()).hull(&Interval::point(last.key.clone()));
             let operation = |part: Interval, observed_version| {
                 let within = &changes[..changes.partition_point(|change| part.contains(&change.key))];
-                GroupOp::Keyspace { step: KeyspaceStep::Backfill(within.to_vec()), observed_version }
+                op::group::keyspace_step(KeyspaceStep::Backfill(within.to_vec()), observed_version)
             };
             let Some(rest) = self.send(&interval, &operation).await?.1 else { break };
             changes = &changes[changes.partition_point(|change| change.key < rest.start())..];
@@ -126,29 +129,25 @@ impl Requests<'_> {
     }
 
     /// Reads one page, and returns it with the start of the next route.
-    async fn page(
+    async fn page<R: Send + 'static>(
         &self,
         query: &ChangesQuery,
-        read: &(dyn Fn(ChangesQuery) -> ReadOp + Sync),
-    ) -> Result<(GroupReply, Option<ChangesCursor>), Error> {
+        read: &(dyn Fn(ChangesQuery) -> Op<ReadOp, R> + Sync),
+    ) -> Result<(R, Option<ChangesCursor>), Error> {
         let rest = from(query.next_key(), &query.interval).ok_or_else(|| unexpected("cursor"))?;
         let operation = |part, version| {
             let mut query = query.clone();
             query.interval = part;
-            GroupOp::Read { op: read(query), observed_version: Some(version) }
+            read(query).routed_by(version)
         };
         let (reply, rest) = self.send(&rest, &operation).await?;
         Ok((reply, rest.map(|rest| ChangesCursor::new(rest.start().clone(), Timestamp::MAX))))
     }
 
     pub(super) async fn export(&self, query: &ChangesQuery) -> Result<ChangesPage, Error> {
-        match self.page(query, &ReadOp::Export).await? {
-            (GroupReply::Read(ReadReply::Changes(mut page)), next_route) => {
-                page.cursor = page.cursor.or(next_route);
-                Ok(page)
-            }
-            _ => Err(unexpected("response")),
-        }
+        let (mut page, next_route) = self.page(query, &op::read::export).await?;
+        page.cursor = page.cursor.or(next_route);
+        Ok(page)
     }
 
     pub(super) async fn summarize(
@@ -156,21 +155,18 @@ impl Requests<'_> {
         query: &ChangesQuery,
         summary: Summary,
     ) -> Result<(u64, Option<ChangesCursor>), Error> {
-        match self.page(query, &|query| ReadOp::Summarize { query: Box::new(query), summary }).await? {
-            (GroupReply::Read(ReadReply::Summary { value, cursor }), next_route) => Ok((value, cursor.or(next_route))),
-            _ => Err(unexpected("response")),
-        }
+        let ((value, cursor), next_route) = self.page(query, &|query| op::read::summarize(query, summary)).await?;
+        Ok((value, cursor.or(next_route)))
     }
 
     /// Whether there is certainly nothing to export. Reads one page of each route at most.
     pub(super) async fn is_empty(&self, query: ChangesQuery) -> Result<bool, Error> {
         let mut query = query.page(1, 0);
         loop {
-            match self.page(&query, &ReadOp::Export).await? {
-                (GroupReply::Read(ReadReply::Changes(page)), _) if page != ChangesPage::default() => return Ok(false),
-                (GroupReply::Read(ReadReply::Changes(_)), None) => return Ok(true),
-                (GroupReply::Read(ReadReply::Changes(_)), next_route) => query.cursor = next_route,
-                _ => return Err(unexpected("response")),
+            match self.page(&query, &op::read::export).await? {
+                (page, _) if page != ChangesPage::default() => return Ok(false),
+                (_, None) => return Ok(true),
+                (_, next_route) => query.cursor = next_route,
             }
         }
     }
@@ -179,7 +175,7 @@ impl Requests<'_> {
     pub(super) async fn has_history(&self, interval: &Interval, at: Timestamp) -> Result<bool, Error> {
         let mut query = ChangesQuery::new(interval.clone(), at, at).page(1, 0);
         loop {
-            match self.page(&query, &ReadOp::Export).await {
+            match self.page(&query, &op::read::export).await {
                 Ok((_, None)) => return Ok(true),
                 Ok((_, next_route)) => query.cursor = next_route,
                 Err(error) if error.reason == Reason::SnapshotTooOld => return Ok(false),
@@ -205,16 +201,10 @@ impl Requests<'_> {
     }
 
     async fn find_lock(&self, interval: &Interval, started_by: Timestamp) -> Result<Option<LockInfo>, Error> {
-        let operation = |interval, version| GroupOp::Read {
-            op: ReadOp::Locks { interval, limit: LOCKS_PER_READ },
-            observed_version: Some(version),
-        };
+        let operation = |interval, version| op::read::locks(interval, LOCKS_PER_READ).routed_by(version);
         let mut rest = Some(interval.clone());
         while let Some(interval) = rest {
-            let (reply, next_route) = self.send(&interval, &operation).await?;
-            let GroupReply::Read(ReadReply::Locks { locks, resume }) = reply else {
-                return Err(unexpected("response"));
-            };
+            let (Locks { locks, resume }, next_route) = self.send(&interval, &operation).await?;
             if let Some(lock) = locks.into_iter().find(|lock| lock.start_ts <= started_by) {
                 return Ok(Some(lock));
             }

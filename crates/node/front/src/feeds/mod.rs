@@ -164,7 +164,7 @@ impl Session {
         let id = RequestId(rand::random());
         let actor = self.caller().name().unwrap_or("unnamed").to_owned();
         let kind = CatalogCommandKind::Hold(HoldCommand::Feed(FeedCommand::Create(new)));
-        front.run_catalog(id, actor, kind, deadline).await.map(drop)
+        front.run_catalog(id, actor, kind, deadline).await
     }
 }
 

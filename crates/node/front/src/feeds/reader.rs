@@ -15,7 +15,8 @@ use tokio::time::Instant;
 
 use super::{FeedBatch, FeedBatches};
 use crate::budget::Charge;
-use crate::{Answer, Front, Request, Session, WatchRequest, WatchUpdates};
+use crate::op::request::Scanned;
+use crate::{Front, Session, WatchRequest, WatchUpdates, op};
 
 /// The largest transaction that is sent in one response. It leaves a margin below gRPC's default limit of 4 MiB.
 const WHOLE_BYTES: usize = 3 << 20;
@@ -116,8 +117,9 @@ impl Reader {
             .map_err(|_| Error::definite(Reason::CursorInvalid, "the token points outside of the feed's range"))?;
         let mut scan = self.session.reader(keyspace, None).at(at).scan(rest);
         scan.limits = PAGE;
-        let reply = self.session.run(Request::Scan(scan).in_keyspace(keyspace), None).await?;
-        let Answer::Scan { entries, cursor, .. } = reply.answer else { unreachable!("a scan is answered by a page") };
+        let (request, expected) = op::request::scan(scan).in_keyspace(keyspace).split();
+        let reply = self.session.run(request, None).await?;
+        let Scanned { entries, cursor, .. } = expected.check(reply.answer)?;
         let event = |Entry { key, version }| Event {
             position: watch::Position { ts: version.commit_ts, key },
             version: Some(version),

@@ -240,5 +240,5 @@ fn unserved(error: Error) -> Error {
 async fn propose(front: &Front, protocol: &str, command: ServedCommand, deadline: Instant) -> Result<(), Error> {
     let actor = format!("{protocol} port");
     let kind = front.coordinator().served_command(RequestId::default(), actor.clone(), command, deadline).await?;
-    front.run_catalog(RequestId::default(), actor, kind, deadline).await.map(drop)
+    front.run_catalog(RequestId::default(), actor, kind, deadline).await
 }

@@ -43,7 +43,7 @@ impl Session {
             let front = self.front()?;
             let actor = self.caller.name().unwrap_or("unnamed").to_owned();
             let kind = CatalogCommandKind::Access(command);
-            front.run_catalog(id, actor, kind, front.deadline(0, timeout)).await.map(drop)
+            front.run_catalog(id, actor, kind, front.deadline(0, timeout)).await
         })
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_txn::{Backend, Commit, Reply, ScanPage};
-use drover_types::{Error, KeyspaceId, Reason, Reservation, Timestamp, Versioned};
+use drover_types::{Error, KeyspaceId, Reservation, Timestamp, Versioned};
 use drover_wire::ScanPageRequest;
 use futures::TryFutureExt;
 
-use crate::{Answer, Request, Session};
+use crate::{Session, op};
 
 struct InKeyspace {
     session: Session,
@@ -56,11 +56,7 @@ impl Backend for InKeyspace {
 
     fn commit(&self, commit: Commit, timeout: Duration) -> Reply<'_, Timestamp> {
         Box::pin(commit.send_once(move |request| async move {
-            let request = Request::Commit(request).in_keyspace(self.keyspace);
-            match self.session.run(request, Some(timeout)).await?.answer {
-                Answer::Committed(commit_ts) => Ok(commit_ts),
-                _ => Err(unexpected()),
-            }
+            self.session.call(op::request::commit(request).in_keyspace(self.keyspace), Some(timeout)).await
         }))
     }
 
@@ -73,8 +69,4 @@ impl fmt::Debug for InKeyspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Session").field("user", &self.session.caller.name()).field("keyspace", &self.keyspace).finish()
     }
-}
-
-pub(super) fn unexpected() -> Error {
-    Error::unknown(Reason::Internal, "the coordinator returned a response of the wrong type")
 }

@@ -14,6 +14,7 @@ use crate::budget::{Charge, Reservation, SMALL_BYTES};
 use crate::describe::{Description, Keys, describe};
 use crate::front::Execution;
 use crate::memory::ITEM_BYTES;
+use crate::op::{self, Op};
 use crate::trace::{self, Phase};
 use crate::{Answer, Received, Request};
 
@@ -29,6 +30,15 @@ pub struct Reply {
 }
 
 impl Session {
+    /// Like [`Session::run`], for a request whose type names its reply. The reply is charged only until it is returned.
+    ///
+    /// # Errors
+    /// As [`Session::run`].
+    pub async fn call<R>(&self, op: Op<Request, R>, timeout: Option<Duration>) -> Result<R, Error> {
+        let (request, expected) = op.split();
+        expected.check(self.run(request, timeout).await?.answer)
+    }
+
     /// Runs a request within its own timeout and `timeout`, whichever is shorter. A commit runs to completion even if
     /// the future is dropped.
     ///
@@ -90,8 +100,9 @@ impl Session {
         commit: CommitRequest,
         not_after: Option<Timestamp>,
         timeout: Option<Duration>,
-    ) -> Result<Reply, Error> {
-        self.run_by(Request::Commit(commit).in_keyspace(keyspace), self.caller.owner(), not_after, timeout, None).await
+    ) -> Result<Timestamp, Error> {
+        let (request, expected) = op::request::commit(commit).in_keyspace(keyspace).split();
+        expected.check(self.run_by(request, self.caller.owner(), not_after, timeout, None).await?.answer)
     }
 
     async fn run_by(

@@ -11,7 +11,7 @@ use drover_wire::ReadOptions;
 use super::Session;
 use crate::describe::Keys;
 use crate::front::Execution;
-use crate::{Answer, Request};
+use crate::{Request, op};
 
 /// The largest value with which a native lock is renewed in spite of a quota.
 const RENEWAL_BYTES: usize = 1 << 10;
@@ -45,7 +45,7 @@ impl Session {
         let get = Execution { request, commit_by: None, disk_use: DiskUse::Negligible, deadline };
         let answer = self.front()?.attempt(self.sender(), get, &|_| Ok(()), ()).await?;
         // Without a key the comparison fails, which tells the holder that it has lost the lock.
-        let Answer::Get { version: Some(current), .. } = answer else { return Ok(true) };
+        let Some(current) = op::request::GET.check(answer)?.version else { return Ok(true) };
         Ok(bytes_without_token(&value) <= bytes_without_token(&current.value))
     }
 

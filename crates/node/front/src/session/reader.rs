@@ -9,13 +9,12 @@ use drover_wire::{ReadOptions, ScanPageRequest};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use crate::op::request::{Scanned, Versions};
+use crate::op::{self, Op};
 use crate::{Answer, Request, Session};
 
 /// The most keys that one request of [`Reader::get_many`] names.
 const BATCH_KEYS: usize = 4096;
-
-/// One item for each key, and the snapshot.
-type Versions = (Vec<Option<Versioned>>, Timestamp);
 
 /// Reads with a session's rights. Errors are those of [`Session::run`], and always definite. A response is charged
 /// only until it is returned, so the caller must charge the rows that it keeps across an `await`.
@@ -56,10 +55,7 @@ impl<'a> Reader<'a> {
 
     /// Reads one key.
     pub async fn get(self, key: Bytes) -> Result<Option<Versioned>, Error> {
-        match self.execute(Request::Get { key, options: self.options() }).await? {
-            Answer::Get { version, .. } => Ok(version),
-            _ => Err(unexpected()),
-        }
+        Ok(self.execute(op::request::get(key, self.options())).await?.version)
     }
 
     /// Reads as many of the first `keys` as fit one response, at least one.
@@ -74,10 +70,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) async fn get_all(self, keys: Vec<Bytes>) -> Result<Versions, Error> {
-        match self.execute(Request::BatchGet { keys, options: self.options() }).await? {
-            Answer::BatchGet { versions, read_ts } => Ok((versions, read_ts)),
-            _ => Err(unexpected()),
-        }
+        self.execute(op::request::batch_get(keys, self.options())).await
     }
 
     /// An ascending scan with the default limits, for [`Reader::page`].
@@ -97,9 +90,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the next page of a scan, and moves its cursor, which is `None` after the last page.
     pub async fn page(self, scan: &mut ScanPageRequest) -> Result<Page, Error> {
-        let Answer::Scan { entries, count, cursor, read_ts } = self.execute(Request::Scan(scan.clone())).await? else {
-            return Err(unexpected());
-        };
+        let Scanned { entries, count, cursor, read_ts } = self.execute(op::request::scan(scan.clone())).await?;
         let end = cursor.as_ref().map(Cursor::start_of).transpose()?;
         scan.cursor = cursor;
         Ok(Page { entries, count, read_ts, end })
@@ -111,7 +102,7 @@ impl<'a> Reader<'a> {
         let mut request = ScanPageRequest { keys_only: false, prefixes_only: true, ..scan.clone() };
         let mut page = self.page(&mut request).await?;
         let values = page.entries.iter_mut().map(|entry| &mut entry.version.value);
-        let lengths = values.map(value_prefix::take_length).collect::<Option<_>>().ok_or_else(unexpected)?;
+        let lengths = values.map(value_prefix::take_length).collect::<Option<_>>().ok_or_else(without_length)?;
         scan.cursor = request.cursor;
         Ok((page, lengths))
     }
@@ -132,7 +123,12 @@ impl<'a> Reader<'a> {
         ReadOptions { read_ts: self.read_ts, timeout_ms: None }
     }
 
-    fn execute(self, request: Request) -> BoxFuture<'a, Result<Answer, Error>> {
+    async fn execute<R>(self, op: Op<Request, R>) -> Result<R, Error> {
+        let (request, expected) = op.split();
+        expected.check(self.run(request).await?)
+    }
+
+    fn run(self, request: Request) -> BoxFuture<'a, Result<Answer, Error>> {
         Box::pin(async move {
             let timeout = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             if timeout.is_some_and(|timeout| timeout.is_zero()) {
@@ -144,6 +140,6 @@ impl<'a> Reader<'a> {
     }
 }
 
-fn unexpected() -> Error {
-    super::backend::unexpected().for_read()
+fn without_length() -> Error {
+    Error::definite(Reason::Internal, "a scan of prefixes returned a value without its length; nothing was changed")
 }

@@ -5,10 +5,11 @@
 use bytes::Bytes;
 use drover_catalog::keyspace::Revisions;
 use drover_etcdtypes::row::{Envelope, stored_key};
-use drover_front::{Answer, Request};
+use drover_front::op;
+use drover_front::op::request::Replacement;
 use drover_txn::is_conflict;
-use drover_types::atomic::{AtomicOp, Change, Evaluation, Replace, Rule};
-use drover_types::{Mutation, Outcome, ReadSet, Timestamp, TxnId, TxnUpdate, WriteKind};
+use drover_types::atomic::{AtomicOp, Change, Replace, Rule};
+use drover_types::{Mutation, ReadSet, Timestamp, TxnId, TxnUpdate};
 
 use super::commit::only_attempt;
 use crate::pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -22,14 +23,8 @@ use crate::{Call, Error, Result, pb};
 /// compare may be false, or the existing row has a lease or an imported revision.
 pub(super) async fn put(call: &Call, request: &pb::TxnRequest, key: &Bytes) -> Result<Option<pb::TxnResponse>> {
     let Some(op) = operation(request, call.store.revisions) else { return Ok(None) };
-    let kind = WriteKind::Atomic { key: key.clone(), op: Box::new(op) };
-    let answer = call.execute(Request::Write { kind, options: Default::default() }).await?;
-    let Answer::Written(Outcome::Atomic { commit_ts, evaluation }) = answer else { return Err(Error::unexpected()) };
-    let (commit_ts, previous) = match (commit_ts, evaluation) {
-        (Some(commit_ts), Evaluation::Replaced(previous)) => (commit_ts, previous),
-        (None, Evaluation::Mismatch) => return Ok(None),
-        _ => return Err(Error::unexpected()),
-    };
+    let replaced = call.execute(op::request::replace(key.clone(), op)).await?;
+    let Replacement::Done { commit_ts, previous } = replaced else { return Ok(None) };
     let prev_kv = previous.map(|old| call.store.key_value(key, old)).transpose().map_err(Error::after_commit)?;
     Ok(Some(respond(call, commit_ts, vec![prev_kv])))
 }
@@ -61,9 +56,8 @@ pub(super) async fn commit(
     mutations: Vec<Mutation>,
     reads: ReadSet,
 ) -> Result<Option<Timestamp>> {
-    match call.execute(Request::Commit(only_attempt(TxnId(rand::random()), start_ts, mutations, reads))).await {
-        Ok(Answer::Committed(commit_ts)) => Ok(Some(commit_ts)),
-        Ok(_) => Err(Error::unexpected()),
+    match call.execute(op::request::commit(only_attempt(TxnId(rand::random()), start_ts, mutations, reads))).await {
+        Ok(commit_ts) => Ok(Some(commit_ts)),
         Err(error) if error.refusal().is_some_and(is_conflict) => Ok(None),
         Err(error) => Err(error),
     }

@@ -1,8 +1,9 @@
 //! Commits a Txn on one key with a compare-and-set, which is one log entry and needs no snapshot.
 
 use bytes::Bytes;
-use drover_front::{Answer, Request};
-use drover_types::{Expectation, Outcome, Update, WriteKind};
+use drover_front::op;
+use drover_front::op::request::Stored;
+use drover_types::{Expectation, Update, WriteKind};
 
 use super::path::Path;
 use super::respond::{Applied, Plan};
@@ -28,10 +29,9 @@ pub(super) async fn commit<'a>(
         let Some((plan, update)) = plan(request, key, old) else { break };
         let deletes = update == Update::Delete;
         let kind = WriteKind::CompareAndSet { key: key.clone(), expect, update };
-        current = match call.execute(Request::Write { kind, options: Default::default() }).await {
-            Ok(Answer::Written(Outcome::Written { commit_ts })) => return Ok(Some((plan, call.at(commit_ts)))),
-            Ok(Answer::Written(Outcome::CompareFailed { current })) => current,
-            Ok(_) => return Err(Error::unexpected()),
+        current = match call.execute(op::request::store(kind)).await {
+            Ok(Stored::At(commit_ts)) => return Ok(Some((plan, call.at(commit_ts)))),
+            Ok(Stored::CompareFailed(current)) => current,
             // A full disk still admits a transaction that only deletes.
             Err(error) if deletes && error == Error::NO_SPACE => break,
             Err(error) => return Err(error),

@@ -40,8 +40,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, lease_key};
-use drover_front::{Answer, Request};
-use drover_types::{Expectation, Outcome, Timestamp, Update, WriteKind};
+use drover_front::op;
+use drover_front::op::request::Stored;
+use drover_types::{Expectation, Timestamp, Update, WriteKind};
 pub(crate) use grant::grant;
 pub(crate) use inspect::{leases, time_to_live};
 pub(crate) use keep_alive::keep_alive;
@@ -73,7 +74,7 @@ async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>
     let update = value.map_or(Update::Delete, |value| Update::Put { value, ttl_ms: None });
     let call = call.finishing();
     let kind = WriteKind::CompareAndSet { key: key.clone(), expect, update };
-    let write = || Box::pin(call.execute(Request::Write { kind: kind.clone(), options: Default::default() }));
+    let write = || Box::pin(call.execute(op::request::store(kind.clone())));
     let resend = async {
         tokio::time::sleep(RESEND_AFTER).await;
         // A read finds the new leader. If the leader is only slow, the read waits for the first write.
@@ -86,8 +87,7 @@ async fn swap(call: &Call, key: Bytes, expect: Expectation, value: Option<Bytes>
         Ok(answer) = resend => answer,
     };
     match answer {
-        Answer::Written(Outcome::Written { commit_ts }) => Ok(Some(commit_ts)),
-        Answer::Written(Outcome::CompareFailed { .. }) => Ok(None),
-        _ => Err(Error::unexpected()),
+        Stored::At(commit_ts) => Ok(Some(commit_ts)),
+        Stored::CompareFailed(_) => Ok(None),
     }
 }

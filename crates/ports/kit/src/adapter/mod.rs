@@ -46,7 +46,6 @@ mod sweep;
 mod txn;
 mod wait;
 
-use drover_types::{Error, Reason};
 pub use exclusive::run_exclusive;
 pub use forward::{Forwardable, ForwardedCommand};
 pub use job::{Command, Done, Job};
@@ -62,8 +61,4 @@ pub type Result<T> = std::result::Result<T, drover_types::Error>;
 /// Whether a row belongs to the nodes, and not to a client's object.
 fn is_internal(key: &[u8]) -> bool {
     key.starts_with(b"\0\0")
-}
-
-fn unexpected() -> Error {
-    Error::definite(Reason::Internal, "the coordinator returned a response of the wrong type")
 }

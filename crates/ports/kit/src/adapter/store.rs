@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_front::op::Op;
 use drover_front::trace::{self, Phase};
 use drover_front::{Answer, Attachment, Reader, Request, Session, pause};
 use drover_txn::is_conflict;
@@ -247,15 +248,10 @@ impl Store {
     /// Runs a native request in the keyspace. `session` must be bound to the attachment.
     ///
     /// # Errors
-    /// As [`Session::execute`].
-    pub fn execute<'a>(
-        &self,
-        session: &'a Session,
-        request: Request,
-        timeout: Option<Duration>,
-    ) -> BoxFuture<'a, Result<Answer>> {
-        let request = request.in_keyspace(self.attachment.id());
-        Box::pin(async move { Ok(session.run(request, timeout).await?.answer) })
+    /// As [`Session::run`].
+    pub async fn execute<R>(&self, session: &Session, op: Op<Request, R>, timeout: Option<Duration>) -> Result<R> {
+        let (request, expected) = op.in_keyspace(self.attachment.id()).split();
+        expected.check(run_boxed(session, request, timeout).await?)
     }
 
     /// Reads with the node's own rights.
@@ -284,4 +280,9 @@ impl Store {
             .current_permissions()
             .is_ok_and(|rights| rights.keys.of(self.attachment.id()).write.covers(range))
     }
+}
+
+/// Not generic, so that the ports do not compile [`Session::run`] again.
+fn run_boxed(session: &Session, request: Request, timeout: Option<Duration>) -> BoxFuture<'_, Result<Answer>> {
+    Box::pin(async move { Ok(session.run(request, timeout).await?.answer) })
 }

@@ -22,7 +22,7 @@ use drover_catalog::{
     Catalog, CatalogCommand, CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, LEADER_ZONES,
     PlacementCommand, Policy, PolicySetting, RequestId,
 };
-use drover_front::Front;
+use drover_front::{Front, op};
 use drover_planner::{Subject, check_decommission, check_retire, explain, group_bytes, place_group, plan};
 use drover_types::{Error, GroupId, NodeId, Reason, RouteId};
 use drover_wire::proto::v1;
@@ -31,7 +31,7 @@ use drover_wire::{CatalogPart, WireError, catalog_refusal_to_error};
 pub(crate) use forward::Sender;
 
 use crate::planner::{Inputs, PlannerDriver};
-use crate::services::command::{actor, deadline, has_changed, invalid, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, invalid, request_id};
 use crate::status::Nodes;
 
 pub(crate) struct BalanceService {
@@ -84,13 +84,13 @@ impl BalanceService {
         };
         let id = request_id(&request.request_id)?;
         let deadline = deadline(request.timeout_ms);
-        changed(self.nodes.view().front.run_catalog(id, actor(request.actor), kind, deadline).await?)
+        self.propose(id, request.actor, kind, deadline).await
     }
 
     async fn pin(&self, request: v1::ChangeGroupRequest) -> Result<v1::BalanceChange, Error> {
         let id = request_id(&request.request_id)?;
         let command = PlacementCommand::PinGroup { group: GroupId(request.group_id), on: !request.undo };
-        changed(self.propose(id, request.actor, command, deadline(request.timeout_ms)).await?)
+        self.propose(id, request.actor, CatalogCommandKind::Placement(command), deadline(request.timeout_ms)).await
     }
 
     async fn plan_locally(&self, request: v1::GetPlanRequest, deadline: Instant) -> Result<v1::BalancePlan, Error> {
@@ -151,10 +151,9 @@ impl BalanceService {
             }
             command = create(place_group(catalog, observations, *now, &named).map_err(refusal)?);
         }
-        match self.propose(id, request.actor, command, deadline).await? {
-            CatalogReply::Group(group) => Ok(v1::CreateGroupResponse { group_id: group.id.0 }),
-            other => Err(unexpected_reply(&other)),
-        }
+        let command = op::catalog::create_group(command);
+        let group = self.nodes.view().front.run_catalog(id, actor(request.actor), command, deadline).await?;
+        Ok(v1::CreateGroupResponse { group_id: group.id.0 })
     }
 
     async fn retire_locally(
@@ -169,7 +168,7 @@ impl BalanceService {
         if check(catalog, id, &command)? && !request.undo {
             check_retire(catalog, observations, *now, group).map_err(refusal)?;
         }
-        changed(self.propose(id, request.actor, command, deadline).await?)
+        self.propose(id, request.actor, CatalogCommandKind::Placement(command), deadline).await
     }
 
     async fn decommission_locally(
@@ -185,17 +184,19 @@ impl BalanceService {
         if check(catalog, id, &command)? && !request.undo {
             check_decommission(catalog, observations, *now, node).map_err(refusal)?;
         }
-        changed(self.propose(id, request.actor, command, deadline).await?)
+        self.propose(id, request.actor, CatalogCommandKind::Placement(command), deadline).await
     }
 
     async fn propose(
         &self,
         id: RequestId,
         named: String,
-        command: PlacementCommand,
+        kind: CatalogCommandKind,
         deadline: Instant,
-    ) -> Result<CatalogReply, Error> {
-        self.nodes.view().front.run_catalog(id, actor(named), CatalogCommandKind::Placement(command), deadline).await
+    ) -> Result<v1::BalanceChange, Error> {
+        let changed =
+            self.nodes.view().front.run_catalog(id, actor(named), op::catalog::change(kind), deadline).await?;
+        Ok(v1::BalanceChange { changed })
     }
 }
 
@@ -224,8 +225,4 @@ fn check(catalog: &Catalog, request_id: RequestId, command: &PlacementCommand) -
 
 fn refusal(why: String) -> Error {
     Error::definite(Reason::FailedPrecondition, why + "; nothing was changed")
-}
-
-fn changed(reply: CatalogReply) -> Result<v1::BalanceChange, Error> {
-    Ok(v1::BalanceChange { changed: has_changed(reply)? })
 }

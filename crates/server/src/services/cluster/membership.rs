@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use drover_catalog::{
-    CatalogCommandKind, CatalogRefusal, CatalogReply, CatalogRow, GroupDescriptor, GroupState, RegisterNode, Version,
+    CatalogCommandKind, CatalogRefusal, CatalogRow, GroupDescriptor, GroupState, RegisterNode, Version,
 };
 use drover_coordinator::Coordinator;
+use drover_front::op;
 use drover_guards::{self as guards, Guard};
 use drover_report::audit::readable_details;
 use drover_types::{Error, GroupId, NodeId, Reason, StoreId};
@@ -16,7 +17,7 @@ use drover_wire::{CatalogPart, catalog_refusal_to_error, encode_replicas};
 
 use super::{ClusterService, leaders};
 use crate::services::cluster_id::check_cluster;
-use crate::services::command::{actor, deadline, invalid, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, invalid, request_id};
 use crate::services::compat::software_version;
 use crate::services::failed_attempt;
 
@@ -73,32 +74,24 @@ impl ClusterService {
         {
             return Err(catalog_refusal_to_error(&CatalogRefusal::OtherStore { node, registered, store }));
         }
-        match self.front.run_catalog(id, actor, CatalogCommandKind::RegisterNode(registration), deadline).await? {
-            CatalogReply::Registered { node, .. } => {
-                Ok(v1::RegisterNodeResponse { node_id: node.0, cluster_id: self.cluster.to_string() })
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let node = self.front.run_catalog(id, actor, op::catalog::register_node(registration), deadline).await?;
+        Ok(v1::RegisterNodeResponse { node_id: node.0, cluster_id: self.cluster.to_string() })
     }
 
     /// Sets or clears a node's draining flag. A draining node gets no new replicas.
     pub(crate) async fn drain(&self, request: v1::DrainNodeRequest) -> Result<v1::DrainNodeResponse, Error> {
-        let kind = CatalogCommandKind::DrainNode { node: NodeId(request.node_id), on: request.on };
+        let command = op::catalog::drain_node(NodeId(request.node_id), request.on);
         let id = request_id(&request.request_id)?;
-        match self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
-            CatalogReply::Drain { changed, .. } => Ok(v1::DrainNodeResponse { changed }),
-            other => Err(unexpected_reply(&other)),
-        }
+        let changed = self.front.run_catalog(id, actor(request.actor), command, deadline(request.timeout_ms)).await?;
+        Ok(v1::DrainNodeResponse { changed })
     }
 
     /// Removes a node that holds no replica from the catalog.
     pub(crate) async fn unregister(&self, request: v1::RemoveNodeRequest) -> Result<v1::RemoveNodeResponse, Error> {
         let kind = CatalogCommandKind::RemoveNode { node: NodeId(request.node_id) };
         let id = request_id(&request.request_id)?;
-        match self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
-            CatalogReply::Removed { .. } => Ok(v1::RemoveNodeResponse {}),
-            other => Err(unexpected_reply(&other)),
-        }
+        self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await?;
+        Ok(v1::RemoveNodeResponse {})
     }
 
     /// Lists the groups, their desired replicas and their leaders.
@@ -128,14 +121,10 @@ impl ClusterService {
 
     /// Adds a replica of a group on a node.
     pub(crate) async fn add_member(&self, request: v1::AddReplicaRequest) -> Result<v1::AddReplicaResponse, Error> {
-        let kind = CatalogCommandKind::AddReplica { group: GroupId(request.group_id), node: NodeId(request.node_id) };
+        let command = op::catalog::add_replica(GroupId(request.group_id), NodeId(request.node_id));
         let id = request_id(&request.request_id)?;
-        match self.front.run_catalog(id, actor(request.actor), kind, deadline(request.timeout_ms)).await? {
-            CatalogReply::Group(group) => {
-                Ok(v1::AddReplicaResponse { group: Some(group_info(self.front.coordinator(), &group)) })
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let group = self.front.run_catalog(id, actor(request.actor), command, deadline(request.timeout_ms)).await?;
+        Ok(v1::AddReplicaResponse { group: Some(group_info(self.front.coordinator(), &group)) })
     }
 
     /// Removes a group's replicas from the given nodes.
@@ -148,13 +137,9 @@ impl ClusterService {
         let id = request_id(&request.request_id)?;
         let deadline = deadline(request.timeout_ms);
         self.check_remainder(group, &removed, deadline).await?;
-        let kind = CatalogCommandKind::RemoveReplicas { group, nodes: removed };
-        match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
-            CatalogReply::Group(group) => {
-                Ok(v1::RemoveReplicasResponse { group: Some(group_info(self.front.coordinator(), &group)) })
-            }
-            other => Err(unexpected_reply(&other)),
-        }
+        let command = op::catalog::remove_replicas(group, removed);
+        let group = self.front.run_catalog(id, actor(request.actor), command, deadline).await?;
+        Ok(v1::RemoveReplicasResponse { group: Some(group_info(self.front.coordinator(), &group)) })
     }
 
     /// Refuses a removal unless a majority of the remaining replicas is running. The catalog tracks live nodes but not

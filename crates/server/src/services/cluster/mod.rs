@@ -19,12 +19,12 @@ use std::time::{Duration, Instant};
 
 use drover_catalog::Topology;
 use drover_coordinator::{Failure, GroupDirectory};
-use drover_front::{Caller, Front};
+use drover_front::{Caller, Front, op};
 use drover_transport::PeerPool;
 use drover_types::{ClusterId, Error, GroupId, NodeId, Reason};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::cluster_client::ClusterClient;
-use drover_wire::{GroupDigest, GroupOp, GroupReply, encode_topology, pack_topology, status_to_error};
+use drover_wire::{GroupDigest, encode_topology, pack_topology, status_to_error};
 use futures::Stream;
 use ring::hmac;
 use tonic::transport::Channel;
@@ -200,7 +200,7 @@ impl ClusterService {
             // Reserve time to report a replica that never reaches the index because it is cut off from the leader.
             let deadline = deadline - deadline.saturating_duration_since(Instant::now()) / 8;
             let calls = members.iter().map(|node| async move {
-                let op = GroupOp::Digest { index: first.index };
+                let op = op::group::digest(first.index);
                 (*node, dispatcher.send_to(*node, group, op, deadline).await)
             });
             let replies = futures::future::join_all(calls).await;
@@ -232,13 +232,12 @@ fn blind(digests: &mut [v1::ReplicaDigest]) {
     }
 }
 
-fn replica_digest(node: NodeId, result: Result<GroupReply, Failure>) -> v1::ReplicaDigest {
+fn replica_digest(node: NodeId, result: Result<GroupDigest, Failure>) -> v1::ReplicaDigest {
     let error = match result {
-        Ok(GroupReply::Digest(GroupDigest { digest, rows, .. })) => {
+        Ok(GroupDigest { digest, rows, .. }) => {
             let digest = digest.to_be_bytes().to_vec().into();
             return v1::ReplicaDigest { node_id: node.0, digest, rows, error: String::new() };
         }
-        Ok(other) => format!("unexpected response: {other:?}"),
         Err(Failure::Answered(error)) => error.to_string(),
         Err(Failure::NotSent(why) | Failure::Lost(why)) => why,
     };

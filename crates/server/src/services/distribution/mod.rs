@@ -18,14 +18,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::JobOptions;
-use drover_catalog::{CatalogCommandKind, CatalogReply, Route, RouteMap};
+use drover_catalog::{Route, RouteMap};
 use drover_coordinator::RouteCache;
-use drover_front::{Caller, Front, Permissions};
+use drover_front::{Caller, Front, Permissions, op};
 use drover_types::{CatalogVersion, ClusterId, Error, Interval, Reason, RouteId};
 use drover_wire::proto::v1;
 use drover_wire::{decode_key_range, encode_ownership};
 
-use crate::services::command::{actor, deadline, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, request_id};
 use crate::services::jobs::Jobs;
 use crate::services::keyspaces::routes::{locations, mapping, mapping_in};
 use crate::services::mask::{Mask, reveal};
@@ -159,19 +159,14 @@ impl DistributionService {
         let id = request_id(&request.request_id)?;
         let mut key = mapping(&self.front, request.keyspace_id, deadline).await?.route_key(&request.key);
         reveal(caller, &self.routes().current(), &mut key).await?;
-        let kind = CatalogCommandKind::SplitRange {
-            expected_version: CatalogVersion(request.expected_version),
-            route: RouteId(request.route_id),
-            key,
-        };
-        match self.front.run_catalog(id, actor(request.actor), kind, deadline).await? {
-            CatalogReply::Split(split) => Ok(v1::SplitRangeResponse {
-                version: split.version.0,
-                left: Some(route_message(&self.front, &split.left)),
-                right: Some(route_message(&self.front, &split.right)),
-            }),
-            other => Err(unexpected_reply(&other)),
-        }
+        let command =
+            op::catalog::split_range(CatalogVersion(request.expected_version), RouteId(request.route_id), key);
+        let split = self.front.run_catalog(id, actor(request.actor), command, deadline).await?;
+        Ok(v1::SplitRangeResponse {
+            version: split.version.0,
+            left: Some(route_message(&self.front, &split.left)),
+            right: Some(route_message(&self.front, &split.right)),
+        })
     }
 }
 

@@ -21,8 +21,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_catalog::job::{JobEvent, JobOptions, JobPhase, SplitJob};
-use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogReply, CatalogRow};
-use drover_front::Front;
+use drover_catalog::{CatalogCommand, CatalogCommandKind, CatalogRow};
+use drover_front::{Front, op};
 use drover_types::{Error, GroupId, Interval, JobId};
 use drover_wire::proto::v1;
 use drover_wire::{CatalogPart, encode_job};
@@ -30,7 +30,7 @@ use futures::future::join_all;
 use request::adjustment;
 use space::{RangeSize, check_space, set_pending, space_of};
 
-use crate::services::command::{actor, deadline, request_id, unexpected_reply};
+use crate::services::command::{actor, deadline, request_id};
 use crate::services::ranges::describe;
 use crate::status::Nodes;
 
@@ -54,17 +54,16 @@ impl Jobs {
 
     /// Evaluates a command without logging it. Returns its job if the command would change anything.
     async fn changed_job(&self, command: CatalogCommand, deadline: Instant) -> Result<Option<Box<SplitJob>>, Error> {
-        match self.front.coordinator().dry_run(command.request_id, command.actor, command.kind, deadline).await? {
-            (CatalogReply::Job(job), true) => Ok(Some(job)),
-            _ => Ok(None),
-        }
+        let CatalogCommand { request_id, actor, kind, .. } = command;
+        let (job, changes) =
+            self.front.coordinator().dry_run(request_id, actor, op::catalog::job(kind), deadline).await?;
+        Ok(changes.then_some(job))
     }
 
     async fn execute(&self, command: CatalogCommand, deadline: Instant) -> Result<v1::SplitJob, Error> {
-        match self.front.run_catalog(command.request_id, command.actor, command.kind, deadline).await? {
-            CatalogReply::Job(job) => Ok(encode_job(&job)),
-            other => Err(unexpected_reply(&other)),
-        }
+        let CatalogCommand { request_id, actor, kind, .. } = command;
+        let job = self.front.run_catalog(request_id, actor, op::catalog::job(kind), deadline).await?;
+        Ok(encode_job(&job))
     }
 
     pub async fn size(&self, source: GroupId, interval: &Interval, deadline: Instant) -> Result<RangeSize, Error> {

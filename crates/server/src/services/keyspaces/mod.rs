@@ -24,18 +24,25 @@ use std::time::Instant;
 
 use change::Change;
 use drover_catalog::keyspace::{KeyspaceCommand, KeyspaceRecord, Keyspaces as Map, ServedCommand, check_name};
-use drover_catalog::{CatalogCommandKind, CatalogReply, RouteMap};
-use drover_front::{Caller, Front};
+use drover_catalog::{CatalogCommandKind, RouteMap};
+use drover_front::op::catalog::Command;
+use drover_front::{Caller, Front, op};
 use drover_types::{Error, Reason};
 use drover_wire::proto::v1;
 
-use crate::services::command::{actor, invalid, request_id, unexpected_reply};
+use crate::services::command::{actor, invalid, request_id};
 use crate::services::mask::{Mask, check_prefix};
 
 pub(crate) struct KeyspacesService(pub(crate) Arc<Front>);
 
 impl KeyspacesService {
-    async fn propose(&self, change: Change, deadline: Instant) -> Result<CatalogReply, Error> {
+    /// Proposes a change. `typed` names the reply of its command.
+    async fn propose<R>(
+        &self,
+        change: Change,
+        typed: fn(CatalogCommandKind) -> Command<R>,
+        deadline: Instant,
+    ) -> Result<R, Error> {
         let id = request_id(&change.request_id)?;
         let actor = actor(change.actor);
         let coordinator = self.0.coordinator();
@@ -46,7 +53,7 @@ impl KeyspacesService {
             }
             command => CatalogCommandKind::Keyspace(command),
         };
-        self.0.run_catalog(id, actor, kind, deadline).await
+        self.0.run_catalog(id, actor, typed(kind), deadline).await
     }
 
     pub async fn change(&self, change: Change, deadline: Instant) -> Result<v1::Keyspace, Error> {
@@ -57,10 +64,7 @@ impl KeyspacesService {
         let sets_quota = matches!(command, KeyspaceCommand::Served(ServedCommand::SetQuota { .. }));
         let awaits_all =
             !sets_quota && matches!(command, KeyspaceCommand::SetLegacy { .. } | KeyspaceCommand::Served(_));
-        let record = match self.propose(change, deadline).await? {
-            CatalogReply::Keyspace(record) => record,
-            other => return Err(unexpected_reply(&other)),
-        };
+        let record = self.propose(change, op::catalog::keyspace, deadline).await?;
         // The record's version does not show that change.
         if sets_quota {
             self.0.coordinator().confirmed_routes(deadline).await.map_err(after_change)?;
@@ -93,7 +97,7 @@ impl KeyspacesService {
     }
 
     pub async fn change_policy(&self, change: Change, deadline: Instant) -> Result<v1::KeyspacesStatus, Error> {
-        self.propose(change, deadline).await?;
+        self.propose(change, Command::<()>::from, deadline).await?;
         self.all(false, deadline).await.map_err(after_change)
     }
 

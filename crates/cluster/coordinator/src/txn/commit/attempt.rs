@@ -5,14 +5,12 @@ use std::sync::Arc;
 use drover_fsm::TxnCrash;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_raftgroup::reached;
-use drover_types::{
-    Attempt, Certainty, Error, KeyspaceId, Outcome, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef, TxnWrite,
-};
-use drover_wire::GroupReply;
+use drover_types::{Attempt, Certainty, Error, KeyspaceId, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef};
 
 use super::{CommitAttempt, Ended, Origin, check_not_after, lock_conflict, too_late};
-use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
+use crate::op;
+use crate::op::write::Decision;
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
@@ -26,8 +24,8 @@ impl CommitAttempt<'_> {
             mutations: self.request.mutations.clone(),
             reads: self.request.reads.clone(),
         };
-        let step = TxnWrite::Commit(commit);
-        let crash = TxnCrash::of_step(&step);
+        let step = op::write::commit(commit);
+        let crash = TxnCrash::of_step(step.untyped());
         let op = self.write(plan, step);
         let mut backoff = Backoff::default();
         let mut last_lock = None;
@@ -36,11 +34,10 @@ impl CommitAttempt<'_> {
             let dispatcher = self.coordinator.dispatcher();
             let call = dispatcher.send_routed(plan.primary, op.clone(), Repeat::Recognised, attempts, self.deadline);
             match call.await {
-                Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
+                Ok(commit_ts) => {
                     reached(crash.point(Moment::Answered)).await;
                     return Ok(commit_ts);
                 }
-                Ok(other) => return Err(unexpected_response(&other).into()),
                 Err(CallError::Misrouted(_)) => return Err(Ended::Again),
                 Err(CallError::Fenced(_)) => return Err(Ended::Fenced),
                 // A single-group commit holds no locks, so it may wait.
@@ -85,26 +82,26 @@ impl CommitAttempt<'_> {
         }
         let settled = match self.settle().await {
             // The record may be under a route key that this attempt does not know yet.
-            Ok(Outcome::TxnCommitted { .. }) if self.has_stale_keys() => return Err(Ended::Again),
-            Ok(Outcome::TxnCommitted { commit_ts }) => Box::pin(self.confirm(commit_ts)).await,
+            Ok(Decision::Committed(_)) if self.has_stale_keys() => return Err(Ended::Again),
+            Ok(Decision::Committed(commit_ts)) => Box::pin(self.confirm(commit_ts)).await,
             settled => settled,
         };
         match settled {
-            Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
+            Ok(Decision::Committed(commit_ts)) => Ok(commit_ts),
             Err(reused) if reused.reason == Reason::TxnReused => Err(self.reused(reused).await),
-            Ok(Outcome::TxnRolledBack) => Err(error.with_certainty(Certainty::Definite).into()),
-            Ok(_) | Err(_) => Err(self.unknown(error, plan).into()),
+            Ok(Decision::RolledBack) => Err(error.with_certainty(Certainty::Definite).into()),
+            Err(_) => Err(self.unknown(error, plan).into()),
         }
     }
 
     /// Rolls back this attempt and all lower ones, unless one has committed.
-    async fn settle(&self) -> Result<Outcome, Error> {
+    async fn settle(&self) -> Result<Decision, Error> {
         let Origin { keyspace, primary, .. } = &self.origin;
         let version = || self.coordinator.routes().peek().keyspaces().version();
         loop {
             let before = version();
             let outcome = self.coordinator.roll_back(*keyspace, self.rollback(primary), self.deadline).await?;
-            if outcome != Outcome::TxnRolledBack {
+            if outcome != Decision::RolledBack {
                 return Ok(outcome);
             }
             // Apply answers from a record before it checks the map's version, and another stale node may have left one
@@ -122,14 +119,14 @@ impl CommitAttempt<'_> {
 
     /// Checks that the commit which a rollback found has this request's mutations, by a decision that compares the
     /// fingerprint. Its attempt is zero, which holds no lock, so it can change nothing.
-    async fn confirm(&self, commit_ts: Timestamp) -> Result<Outcome, Error> {
+    async fn confirm(&self, commit_ts: Timestamp) -> Result<Decision, Error> {
         let txn = TxnRef { id: self.txn.id, attempt: Attempt::default() };
         let start_ts = self.request.start_ts;
         let fingerprint = self.fingerprint;
         let keys = vec![self.primary().clone()];
         let remote = Vec::new();
         let decide = TxnDecide { txn, start_ts, commit_ts, fingerprint, keys, remote };
-        self.coordinator.txn_step(TxnWrite::Decide(decide), self.deadline).await
+        self.coordinator.txn_step(op::write::decide(decide), self.deadline).await.map(Decision::Committed)
     }
 
     /// Handles a resent commit whose id has another fingerprint. Fingerprints cover route keys, so with a stale
@@ -146,18 +143,17 @@ impl CommitAttempt<'_> {
     /// Ends a transaction that a switch has overtaken, with its recorded outcome or a conflict.
     pub(super) async fn end_after_switch(&self, plan: &Plan, unknown: bool) -> Result<Timestamp, Ended> {
         let settled = match self.settle().await {
-            Ok(Outcome::TxnCommitted { commit_ts }) => self.confirm(commit_ts).await,
+            Ok(Decision::Committed(commit_ts)) => self.confirm(commit_ts).await,
             Err(error) if !unknown => return Err(error.for_read().into()),
             settled => settled,
         };
         match settled {
-            Ok(Outcome::TxnCommitted { commit_ts }) => Ok(commit_ts),
-            Ok(Outcome::TxnRolledBack) => {
+            Ok(Decision::Committed(commit_ts)) => Ok(commit_ts),
+            Ok(Decision::RolledBack) => {
                 let message = "some of the transaction's keys were adopted into a keyspace while it ran; nothing was \
                                changed; run the transaction again";
                 Err(Error::definite(Reason::TxnConflict, message).into())
             }
-            Ok(other) => Err(unexpected_response(&other).into()),
             Err(error) if error.reason == Reason::TxnReused => Err(error.for_read().into()),
             Err(error) => Err(self.unknown(error, plan).into()),
         }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_fsm::{RemoteLocks, UnfinishedTxn};
-use drover_types::{Error, ReadSet, Timestamp, TxnResolve, TxnWrite, Verdict};
+use drover_types::{Error, ReadSet, Timestamp, TxnResolve, Verdict};
 
 use super::CommitAttempt;
 use crate::coordinator::Coordinator;
@@ -72,7 +72,7 @@ impl CommitAttempt<'_> {
     pub(super) async fn roll_back_chunks(&self) {
         // Record the rollback first. Removing the locks takes many entries, and a request that meets one of them can
         // then resolve it without waiting for its expiry.
-        let record = TxnWrite::Rollback(self.rollback(self.primary()));
+        let record = self.rollback(self.primary());
         let recorded = self.coordinator.txn_step(record, self.step_deadline()).await;
         let unlocked = unlock(self.coordinator, self.undo_step(Vec::new()), self.spans(), self.deadline).await;
         if let Err(error) = recorded.and(unlocked) {

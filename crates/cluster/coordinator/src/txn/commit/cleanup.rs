@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_fsm::UnfinishedTxn;
-use drover_types::{Outcome, Timestamp, TxnResolve, TxnStatus, TxnWrite};
+use drover_types::{Timestamp, TxnResolve, TxnStatus};
 use futures::FutureExt;
 
 use super::CommitAttempt;
 use super::chunks::unlock;
+use crate::op::write::Decision;
 use crate::txn::plan::Plan;
 
 /// Timeout for background lock cleanup after a commit or rollback.
@@ -74,12 +75,12 @@ impl CommitAttempt<'_> {
                 // The rollback races with the commit in the primary's log. Touch no other lock until its result shows
                 // which of the two came first.
                 match coordinator.roll_back(keyspace, rollback, deadline).await? {
-                    Outcome::TxnRolledBack if is_chunked => unlock(&coordinator, undo, keys, deadline).await,
-                    Outcome::TxnRolledBack => {
+                    Decision::RolledBack if is_chunked => unlock(&coordinator, undo, keys, deadline).await,
+                    Decision::RolledBack => {
                         let resolved = steps.into_iter().map(|step| coordinator.resolve_keys(step, deadline));
                         futures::future::try_join_all(resolved).await.map(|_| ())
                     }
-                    _ => match coordinator.stored_status(txn.id, &primary, deadline).await? {
+                    Decision::Committed(_) => match coordinator.stored_status(txn.id, &primary, deadline).await? {
                         TxnStatus::Committed { attempt, commit_ts } if attempt == txn.attempt => {
                             let committed = UnfinishedTxn { txn, start_ts, commit_ts, primary, remote: keys };
                             coordinator.finish_committed(&committed, deadline).await
@@ -104,7 +105,7 @@ impl CommitAttempt<'_> {
     pub(super) fn roll_back_in_the_background(&self, plan: &Plan) {
         let coordinator = Arc::clone(self.coordinator);
         let txn = self.txn;
-        let record = TxnWrite::Rollback(self.rollback(self.primary()));
+        let record = self.rollback(self.primary());
         let steps = self.undo(plan);
         self.detach(plan, async move {
             let deadline = Instant::now() + CLEANUP_TIMEOUT;

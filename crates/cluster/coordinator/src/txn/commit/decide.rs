@@ -4,12 +4,12 @@ use bytes::Bytes;
 use drover_fsm::TxnCrash;
 use drover_guards::Moment;
 use drover_raftgroup::reached;
-use drover_types::{CatalogVersion, Error, Outcome, Timestamp, TxnDecide, TxnWrite, WriteKind, WriteOp};
-use drover_wire::{GroupOp, GroupReply};
+use drover_types::{CatalogVersion, Error, Timestamp, TxnDecide, WriteKind, WriteOp};
+use drover_wire::GroupOp;
 
 use super::CommitAttempt;
-use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
+use crate::op;
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::plan::partition_keys;
@@ -45,21 +45,22 @@ impl CommitAttempt<'_> {
                 keys,
                 remote: remote.clone(),
             };
-            let step = TxnWrite::Decide(decide);
-            let crash = TxnCrash::of_step(&step);
+            let step = op::write::decide(decide);
+            let crash = TxnCrash::of_step(step.untyped());
             reached(crash.point(Moment::Unsent)).await;
-            let kind = WriteKind::Txn(Box::new(step));
-            let op = GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency: None });
+            let op = step.wrap(|step| {
+                let kind = WriteKind::Txn(Box::new(step));
+                GroupOp::Write(WriteOp { kind, observed_version: Some(version), idempotency: None })
+            });
             let dispatcher = self.coordinator.dispatcher();
             match dispatcher.send_routed(group, op, Repeat::Recognised, &mut attempts, self.step_deadline()).await {
-                Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => {
+                Ok(commit_ts) => {
                     reached(crash.point(Moment::Answered)).await;
                     // This may be the result of an earlier decision under an older map. Keys that it left locked in
                     // other groups may now share the primary's group, and so be missing from `remote`.
                     let left = if version == prepared_by || self.is_chunked { remote } else { self.secondaries() };
                     return Ok((commit_ts, left));
                 }
-                Ok(other) => return Err(unexpected_response(&other)),
                 Err(CallError::Failed(error) | CallError::Blocked(error)) => return Err(error),
                 // The attempt may hold locks, so it restarts. If the decision may have been logged, keep retrying
                 // instead.

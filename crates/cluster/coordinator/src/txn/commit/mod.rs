@@ -48,6 +48,8 @@ use self::reserved::MAX_RESERVATION_WAITS;
 use crate::coordinator::Coordinator;
 use crate::dispatch::Attempts;
 use crate::keyspace::{Layout, Sender, StoredCommit, with_user_keys};
+use crate::op::write::Decision;
+use crate::op::{self, Op};
 use crate::parking::{Interest, ParkState, WakeReason, is_fenced};
 use crate::routing::Backoff;
 use crate::txn::plan::Plan;
@@ -427,18 +429,22 @@ impl Coordinator {
 }
 
 impl CommitAttempt<'_> {
-    fn rollback(&self, primary: &Bytes) -> TxnRollback {
+    fn rollback(&self, primary: &Bytes) -> Op<TxnWrite, Decision> {
         let txn = self.txn;
         let start_ts = self.request.start_ts;
-        TxnRollback { txn, start_ts, primary: primary.clone(), cause: RollbackCause::Asked, role: KeyRole::Primary }
+        let primary = primary.clone();
+        let rollback = TxnRollback { txn, start_ts, primary, cause: RollbackCause::Asked, role: KeyRole::Primary };
+        op::write::roll_back(rollback)
     }
 
-    fn write(&self, plan: &Plan, step: TxnWrite) -> GroupOp {
-        let kind = WriteKind::Txn(Box::new(step));
-        // Only a one-entry commit gets its timestamp from the leader.
-        let not_after = self.not_after.filter(|_| kind.is_txn_commit());
-        let idempotency = not_after.map(|not_after| Idempotency { key: self.txn.id.0.to_vec().into(), not_after });
-        GroupOp::Write(WriteOp { kind, observed_version: Some(plan.version), idempotency })
+    fn write<R>(&self, plan: &Plan, step: Op<TxnWrite, R>) -> Op<GroupOp, R> {
+        step.wrap(|step| {
+            let kind = WriteKind::Txn(Box::new(step));
+            // Only a one-entry commit gets its timestamp from the leader.
+            let not_after = self.not_after.filter(|_| kind.is_txn_commit());
+            let idempotency = not_after.map(|not_after| Idempotency { key: self.txn.id.0.to_vec().into(), not_after });
+            GroupOp::Write(WriteOp { kind, observed_version: Some(plan.version), idempotency })
+        })
     }
 
     fn primary(&self) -> &Bytes {

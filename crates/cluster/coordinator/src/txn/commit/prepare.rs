@@ -6,18 +6,19 @@ use drover_fsm::TxnCrash;
 use drover_guards::Moment;
 use drover_raftgroup::reached;
 use drover_types::{
-    Certainty, Error, GroupId, LockInfo, Mutation, Outcome, Reason, Timestamp, TxnHeartbeat, TxnPrepare, TxnWrite,
-    WriteKind, WriteOp,
+    Certainty, Error, GroupId, LockInfo, Mutation, Reason, Timestamp, TxnHeartbeat, TxnPrepare, TxnWrite, WriteKind,
+    WriteOp,
 };
-use drover_wire::{GroupOp, GroupReply};
+use drover_wire::GroupOp;
 
 use super::blind::LockWait;
 use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, split};
 use super::increments::counters;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
-use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
 use crate::keyspace::Sender;
+use crate::op;
+use crate::op::write::Locking;
 use crate::parking::{Interest, ParkState};
 use crate::retry::Repeat;
 use crate::txn::held::Held;
@@ -108,8 +109,8 @@ impl CommitAttempt<'_> {
         };
         let has_blind = !prepare.blind.is_empty();
         let is_blind = |lock: &LockInfo| has_blind && !self.has_read(&lock.key);
-        let step = TxnWrite::Prepare(prepare);
-        let crash = TxnCrash::of_step(&step);
+        let step = op::write::prepare(prepare);
+        let crash = TxnCrash::of_step(step.untyped());
         reached(crash.point(Moment::Unsent)).await;
         let op = self.write(plan, step);
         let mut attempts = Attempts::default();
@@ -137,14 +138,13 @@ impl CommitAttempt<'_> {
             }
         };
         match answer {
-            Ok(GroupReply::Written(Outcome::TxnLocked { changes_at, .. })) => {
+            Ok(Locking::Locked { changes_at, .. }) => {
                 reached(crash.point(Moment::Answered)).await;
                 Ok(changes_at)
             }
             // Only the primary's record shows whether this is the same transaction. The retry checks it first.
-            Ok(GroupReply::Written(Outcome::TxnCommitted { .. })) if !has_primary => Err(Ended::Again),
-            Ok(GroupReply::Written(Outcome::TxnCommitted { commit_ts })) => Err(Ended::Committed(commit_ts)),
-            Ok(other) => Err(unexpected_response(&other).into()),
+            Ok(Locking::Committed(_)) if !has_primary => Err(Ended::Again),
+            Ok(Locking::Committed(commit_ts)) => Err(Ended::Committed(commit_ts)),
             Err(CallError::Misrouted(_)) => Err(Ended::Again),
             Err(CallError::Blocked(error)) => Err(self.blocked(error).await),
             // The attempt holds other locks, so it releases them and starts again.
@@ -158,7 +158,7 @@ impl CommitAttempt<'_> {
             }
             Err(CallError::Failed(error) | CallError::Fenced(error)) => {
                 let error = error.with_certainty(Certainty::Definite);
-                Err(match prepare_of(&op).and_then(|prepare| self.reserved_key(prepare, &error)) {
+                Err(match prepare_of(op.untyped()).and_then(|prepare| self.reserved_key(prepare, &error)) {
                     Some(key) => Ended::Reserved { key, conflict: error },
                     None => Ended::Failed(error),
                 })
@@ -200,7 +200,7 @@ impl CommitAttempt<'_> {
             next = Instant::now() + period;
             let heartbeat = TxnHeartbeat { txn: self.txn, primary: self.primary().clone(), ttl_ms };
             let deadline = self.deadline.min(next);
-            if let Err(error) = self.coordinator.txn_step(TxnWrite::Heartbeat(heartbeat), deadline).await {
+            if let Err(error) = self.coordinator.txn_step(op::write::heartbeat(heartbeat), deadline).await {
                 tracing::info!(txn = %self.txn, %error, "transaction heartbeat failed");
             }
         }

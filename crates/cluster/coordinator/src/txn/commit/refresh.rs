@@ -5,13 +5,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drover_fsm::gate::blind;
-use drover_types::{Error, ReadOp, ReadReply, ReadSet, Reason, RefreshRequest, Timestamp};
-use drover_wire::{GroupOp, GroupReply};
+use drover_types::{Error, ReadSet, Reason, RefreshRequest, Timestamp};
 
 use super::chunks::split_reads;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
-use crate::coordinator::unexpected_response;
 use crate::dispatch::{Attempts, CallError};
+use crate::op;
 use crate::retry::Repeat;
 use crate::routing::Backoff;
 use crate::txn::plan::partition_reads;
@@ -50,8 +49,7 @@ impl CommitAttempt<'_> {
                     commit_ts,
                     reads: reads.clone(),
                 };
-                let primary = Some(self.primary().clone());
-                let op = GroupOp::Read { op: ReadOp::Refresh { request, primary }, observed_version: Some(version) };
+                let op = op::read::refresh(request, self.primary().clone()).routed_by(version);
                 let mut tried = Attempts::default();
                 let dispatcher = self.coordinator.dispatcher();
                 let answer = dispatcher.send_routed(group, op, Repeat::Read, &mut tried, self.step_deadline()).await;
@@ -62,8 +60,7 @@ impl CommitAttempt<'_> {
             let mut blocked = None;
             for (reads, tried, answer) in futures::future::join_all(calls).await {
                 match answer {
-                    Ok(GroupReply::Read(ReadReply::Refreshed)) => continue,
-                    Ok(other) => return Err(unexpected_response(&other).into()),
+                    Ok(()) => continue,
                     Err(CallError::Failed(error)) => return Err(error.into()),
                     Err(CallError::Misrouted(_) | CallError::Fenced(_)) => misrouted = true,
                     Err(CallError::Blocked(error)) => blocked = Some(error),

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_catalog::keyspace::{Keyspace, KeyspaceCommand, KeyspaceEvent};
 use drover_catalog::{CatalogCommandKind, RouteMap};
+use drover_coordinator::op::{self, Op};
 use drover_coordinator::{Answer, Coordinator, Repeat};
 use drover_types::{
-    ChangesQuery, Error, Expectation, Interval, KeyMapping, KeyspaceId, KeyspaceStep, Marker, ReadOp, ReadReply,
-    ScanLimits, Timestamp, Update, WriteKind,
+    ChangesQuery, Error, Expectation, Interval, KeyMapping, KeyspaceId, KeyspaceStep, Marker, ScanLimits, Timestamp,
+    Update, WriteKind,
 };
-use drover_wire::{GroupOp, GroupReply, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions};
+use drover_wire::{GroupOp, IdempotencyKey, ReadOptions, Request, ScanPageRequest, WriteOptions};
 
 use crate::support::{Fixture, Native, soon};
 
@@ -101,8 +102,7 @@ impl Adoption {
     /// Copies the first `percent` of the fallback's versions, which can end within a key.
     pub async fn copy(&self, percent: usize) {
         let query = ChangesQuery::new(Interval::under(&self.prefix), Timestamp::ZERO, self.now().await);
-        let op = GroupOp::Read { op: ReadOp::Changes(query), observed_version: Some(self.routes().version()) };
-        let GroupReply::Read(ReadReply::Changes(page)) = self.call(&self.prefix, op).await else { panic!() };
+        let page = self.call(&self.prefix, op::read::changes(query).routed_by(self.routes().version())).await;
         let mut rows = page.changes;
         let mapping = KeyMapping::new(self.prefix.clone(), marker().prefix_of(APP));
         rows.truncate((rows.len() * percent).div_ceil(100));
@@ -150,10 +150,10 @@ impl Adoption {
     }
 
     async fn step(&self, key: &[u8], step: KeyspaceStep) {
-        self.call(key, GroupOp::Keyspace { step, observed_version: self.routes().version() }).await;
+        self.call(key, op::group::keyspace_step(step, self.routes().version())).await;
     }
 
-    async fn call(&self, key: &[u8], op: GroupOp) -> GroupReply {
+    async fn call<R>(&self, key: &[u8], op: Op<GroupOp, R>) -> R {
         self.coordinator.dispatcher().send(self.coordinator.group_of(key), op, Repeat::Read, soon()).await.unwrap()
     }
 }

@@ -10,10 +10,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drover_catalog::job::{JobEvent, JobOptions, SplitJob};
 use drover_catalog::{
-    Bootstrap, BootstrapNode, CatalogCommandKind, CatalogReply, CatalogSettings, MOVES_RANGES, RegisterNode, RequestId,
-    Route, RouteMap, RouteState, StartJob, features,
+    Bootstrap, BootstrapNode, CatalogCommandKind, CatalogSettings, MOVES_RANGES, RegisterNode, RequestId, Route,
+    RouteMap, RouteState, StartJob, features,
 };
-use drover_coordinator::{Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache};
+use drover_coordinator::op::catalog::Command;
+use drover_coordinator::{
+    Answer, Coordinator, CoordinatorOptions, Dispatcher, GroupDirectory, Replica, RouteCache, op,
+};
 use drover_fsm::codec::table::decode_id;
 use drover_fsm::moving::{ChunkRows, ExportRows, MoveStep};
 use drover_fsm::{
@@ -365,9 +368,9 @@ impl Fixture {
         &self.groups[&GroupId::DEFAULT]
     }
 
-    pub async fn catalog(&self, kind: CatalogCommandKind) -> CatalogReply {
+    pub async fn catalog<R>(&self, command: impl Into<Command<R>>) -> R {
         let request = RequestId(rand::random());
-        self.coordinator.change_catalog(request, self.actor.to_owned(), kind, soon()).await.unwrap()
+        self.coordinator.change_catalog(request, self.actor.to_owned(), command, soon()).await.unwrap()
     }
 
     /// Starts a job that moves `interval` to `target`.
@@ -378,10 +381,7 @@ impl Fixture {
             (map.version(), map.route_of(interval.start()).id)
         };
         let start = StartJob { expected_version, route, interval, target, options };
-        match self.catalog(CatalogCommandKind::StartJob(start)).await {
-            CatalogReply::Job(job) => job.id,
-            other => panic!("{other:?}"),
-        }
+        self.catalog(op::catalog::job(CatalogCommandKind::StartJob(start))).await.id
     }
 
     /// Sends an operator's event to a job.

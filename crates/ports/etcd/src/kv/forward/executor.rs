@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Answer, Session};
+use drover_front::Session;
 use drover_txn::is_conflict;
 use drover_types::{Mutation, Timestamp, TxnId};
 use futures::FutureExt;
@@ -59,11 +59,11 @@ async fn execute(store: Arc<Store>, users: Vec<Session>, request: Bytes) -> Opti
         Timestamp::new(since.physical().saturating_add_ms(store.txn_max_age.min(MAX_AGE).as_millis() as u64), 0);
     let committed = call.session.commit(store.attachment.id(), commit, Some(not_after), call.timeout()).await;
     drop(turns);
-    let outcome = match committed.map(|reply| reply.answer) {
-        Ok(Answer::Committed(at)) => short_response((plan, call.at(at))).await.or(Some(Outcome::Committed(at.raw()))),
+    let outcome = match committed {
+        Ok(at) => short_response((plan, call.at(at))).await.or(Some(Outcome::Committed(at.raw()))),
         Err(error) if !error.is_unknown() && is_conflict(error.reason) => Some(Outcome::Conflict(())),
         Err(error) if !error.is_unknown() => return None,
-        Ok(_) | Err(_) => None,
+        Err(_) => None,
     };
     Some(Reply { outcome })
 }

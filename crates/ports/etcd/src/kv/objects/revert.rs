@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drover_etcdtypes::row::{Lease, index_key, lease_key, stored_key};
-use drover_front::{Answer, Request};
+use drover_front::op;
 use drover_kit::objects::{
     self as objects, Difference, PAGE_BYTES, Page, Revert, RevertOutcome, RevertedObject, Snapshot, resume,
 };
@@ -157,8 +157,7 @@ async fn unchanged_since(view: View<'_>, rows: &BTreeSet<Bytes>, since: Timestam
     let hull = Interval::point(first.clone()).hull(&Interval::point(last.clone()));
     let mut query = ChangesQuery::new(hull, since, view.at).page(BATCH_KEYS as u64, PAGE_BYTES as u64);
     loop {
-        let request = Request::Changes { query: query.clone(), timeout_ms: None };
-        let Answer::Changes(page) = view.call.execute(request).await? else { return Err(Error::unexpected()) };
+        let page = view.call.execute(op::request::changes(query.clone())).await?;
         page.changes.iter().for_each(|change| _ = rest.remove(&change.key));
         let Some(cursor) = page.cursor else { return Ok(rest) };
         // Skip the versions of the busy keys in between.
@@ -174,10 +173,8 @@ async fn unchanged_since(view: View<'_>, rows: &BTreeSet<Bytes>, since: Timestam
 /// deletions whose tombstones still exist.
 async fn without_tombstone(view: View<'_>, rows: BTreeSet<Bytes>, revert: &Revert) -> Result<BTreeSet<Bytes>> {
     let checks = rows.into_iter().map(|key| async move {
-        match view.call.execute(Request::LatestCommitTs { key: key.clone(), options: Default::default() }).await? {
-            Answer::LatestCommitTs(latest) => Ok((latest <= Some(revert.target.at)).then_some(key)),
-            _ => Err(Error::unexpected()),
-        }
+        let latest = view.call.execute(op::request::latest_commit_ts(key.clone())).await?;
+        Result::Ok((latest <= Some(revert.target.at)).then_some(key))
     });
     Ok(try_join_all(checks).await?.into_iter().flatten().collect())
 }

@@ -23,15 +23,16 @@ mod timer;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drover_front::{Answer, Request};
+use drover_front::Request;
+use drover_front::op::{self, Op};
 use drover_types::{End, Entry, Interval, ScanLimits, Timestamp, Versioned, WriteKind};
-use drover_wire::{ScanPageRequest, WriteOptions};
+use drover_wire::ScanPageRequest;
 use futures::future::{BoxFuture, join_all, try_join_all};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::timer::Timers;
 use crate::adapter::forward::REPLY_RECORD_MARK;
-use crate::adapter::{Result, Store, unexpected};
+use crate::adapter::{Result, Store};
 
 /// The row that stores where the next turn starts. Its value is empty during the pause between two walks.
 const POSITION_KEY: Bytes = Bytes::from_static(b"\0\0w");
@@ -155,7 +156,7 @@ impl Sweeper<'_> {
             None => (Bytes::new(), Some(WALK_PAUSE_MS)),
         };
         let kind = WriteKind::Put { key: POSITION_KEY, value, ttl_ms };
-        self.write(Request::Write { kind, options: WriteOptions::default() }).await.map(drop)
+        self.write(op::request::store(kind), |_| false).await.map(drop)
     }
 
     /// Sweeps `range`. Stops after `clean_pages` pages without dead rows, and returns the unread part.
@@ -227,20 +228,17 @@ impl Sweeper<'_> {
     async fn delete(&self, range: Interval) -> Result<()> {
         let mut cursor = None;
         loop {
-            let interval = range.clone();
-            let options = WriteOptions::default();
-            match self.write(Request::DeleteRange { interval, cursor, options }).await? {
-                Answer::RangeDeleted { cursor: None, .. } => return Ok(()),
-                Answer::RangeDeleted { cursor: next, .. } => cursor = next,
-                _ => return Err(unexpected()),
+            let batch = op::request::delete_range(range.clone(), cursor);
+            cursor = self.write(batch, |deleted| deleted.next.is_some()).await?.next;
+            if cursor.is_none() {
+                return Ok(());
             }
         }
     }
 
-    async fn write(&self, request: Request) -> Result<Answer> {
-        let has_successor = |answer: &Answer| matches!(answer, Answer::RangeDeleted { cursor: Some(_), .. });
+    async fn write<R>(&self, op: Op<Request, R>, has_successor: fn(&R) -> bool) -> Result<R> {
         let session = self.store.background.freeing();
-        paced(|| self.store.execute(&session, request.clone(), None), has_successor).await
+        paced(|| self.store.execute(&session, op.clone(), None), has_successor).await
     }
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drover_coordinator::cursor::Cursor;
-use drover_front::{Answer, Reader, Request, Session};
+use drover_front::{Reader, Session, op};
 use drover_types::{ChangesPage, ChangesQuery, End, Entry, Error, Interval, Reason, ScanLimits, Timestamp, Versioned};
-use drover_wire::{ReadOptions, ScanPageRequest};
+use drover_wire::ScanPageRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -16,7 +16,7 @@ use super::Row;
 use super::expiring::PostponedRows;
 use super::writes::Rows;
 use crate::adapter::large::MAX_LARGE_TIME;
-use crate::adapter::{Result, Store, unexpected};
+use crate::adapter::{Result, Store};
 
 /// The most rows that one request reads.
 pub(super) const PAGE_ROWS: usize = 4096;
@@ -97,22 +97,15 @@ impl Snapshot {
     /// The timestamp of the newest put or delete that is still stored, even if it is after the snapshot.
     pub async fn latest_commit(&self, key: &Bytes) -> Result<Option<Timestamp>> {
         self.count_request()?;
-        let request = Request::LatestCommitTs { key: key.clone(), options: ReadOptions::default() };
         let _timer = self.time_read();
-        match self.store.execute(&self.store.background, request, None).await? {
-            Answer::LatestCommitTs(at) => Ok(at),
-            _ => Err(unexpected()),
-        }
+        self.store.execute(&self.store.background, op::request::latest_commit_ts(key.clone()), None).await
     }
 
     pub async fn changes(&self, query: ChangesQuery) -> Result<ChangesPage> {
         self.count_request()?;
-        let request = Request::Changes { query: query.page(PAGE_ROWS as u64, PAGE_BYTES), timeout_ms: None };
+        let changes = op::request::changes(query.page(PAGE_ROWS as u64, PAGE_BYTES));
         let _timer = self.time_read();
-        match self.store.execute(&self.store.background, request, None).await? {
-            Answer::Changes(page) => Ok(page),
-            _ => Err(unexpected()),
-        }
+        self.store.execute(&self.store.background, changes, None).await
     }
 
     /// Reads up to `rows` rows from one end of `range`. Returns them, and the part of `range` that was scanned. A
@@ -136,7 +129,8 @@ impl Snapshot {
         };
         let live = |Entry { key, version }| self.live_row(&key, version, self.at).map(|row| (key, Some(row)));
         let rows = entries.into_iter().filter_map(live).collect();
-        Ok((rows, part.map_err(|_| unexpected())?))
+        let part = part.map_err(|_| Error::definite(Reason::Internal, "a scan made no progress"))?;
+        Ok((rows, part))
     }
 
     pub async fn count(&self, range: &Interval) -> Result<u64> {

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use drover_catalog::RouteMap;
 use drover_front::Reader;
 use drover_front::budget::Charge;
-use drover_types::{Error, Interval, KeyspaceId, Reason, ScanLimits, Timestamp};
+use drover_types::{Interval, KeyspaceId, ScanLimits, Timestamp};
 use drover_wire::ScanPageRequest;
 use serde::Serialize;
 
@@ -89,8 +89,4 @@ impl AsRef<[u8]> for Charged {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
-}
-
-fn wrong_answer() -> Error {
-    Error::unknown(Reason::Internal, "the session answered another kind of request")
 }

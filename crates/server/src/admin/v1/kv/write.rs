@@ -4,15 +4,15 @@ use axum::Json;
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
 use bytes::Bytes;
-use drover_front::{Answer, Received, Request};
-use drover_types::{Error, Outcome, Reason, Update, WriteKind};
-use drover_wire::WriteOptions;
+use drover_front::op::request::Stored;
+use drover_front::{Received, op};
+use drover_types::{Error, Reason, Update, WriteKind};
 use http_body_util::BodyExt;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::Store;
 use super::fields::{Expect, QueryKey, Ts};
-use super::{Store, wrong_answer};
 use crate::admin::call::Call;
 use crate::admin::error::{ApiError, Reply};
 use crate::admin::v1::fields::InQuery;
@@ -111,15 +111,14 @@ async fn receive(call: &Call, key_bytes: usize, mut body: Body) -> Result<(Bytes
 }
 
 async fn write(store: &Store, kind: WriteKind, received: Option<Received>) -> Reply<Written> {
-    let request = Request::Write { kind, options: WriteOptions::default() }.in_keyspace(store.keyspace);
+    let (request, expected) = op::request::store(kind).in_keyspace(store.keyspace).split();
     let reply = Box::pin(store.call.session.run_received(request, None, received)).await.map_err(with_advice)?;
-    match reply.answer {
-        Answer::Written(Outcome::Written { commit_ts }) => Ok(Json(Written { commit_ts: Ts(commit_ts) })),
-        Answer::Written(Outcome::CompareFailed { current }) => {
+    match expected.check(reply.answer)? {
+        Stored::At(commit_ts) => Ok(Json(Written { commit_ts: Ts(commit_ts) })),
+        Stored::CompareFailed(current) => {
             let found = current.map_or("no value".to_owned(), |found| format!("a value from {}", found.commit_ts));
             Err(ApiError::refused(StatusCode::CONFLICT, "COMPARE_FAILED", &format!("the key has {found}")))
         }
-        _ => Err(wrong_answer().into()),
     }
 }
 

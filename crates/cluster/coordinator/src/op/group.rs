@@ -1,0 +1,83 @@
+//! Operations on one group. [`GroupOp`] describes each.
+
+use bytes::Bytes;
+use drover_catalog::job::{BaseChecksum, JobProgress};
+use drover_types::{CatalogVersion, Interval, JobEpoch, JobId, KeyspaceStep, Outcome, WriteOp};
+use drover_wire::{CatalogPart, GroupDigest, GroupOp, GroupReply, RangeFacts};
+
+use super::{Expected, Op};
+
+/// Whether the operation changed anything.
+const CHANGED: Expected<GroupReply, bool> = expected!(write, GroupReply::Moved(changed) => changed);
+
+/// A write of any kind.
+pub(crate) fn write(op: WriteOp) -> Op<GroupOp, Outcome> {
+    Op::new(GroupOp::Write(op), expected!(write, GroupReply::Written(outcome) => outcome))
+}
+
+/// The digest at a log index. Index zero takes a new one.
+pub fn digest(index: u64) -> Op<GroupOp, GroupDigest> {
+    Op::new(GroupOp::Digest { index }, expected!(read, GroupReply::Digest(digest) => digest))
+}
+
+/// The ownership and size of each interval.
+pub fn describe(intervals: Vec<Interval>) -> Op<GroupOp, Vec<RangeFacts>> {
+    let expected = expected!(read, GroupReply::Described(facts) => facts).with_length(intervals.len());
+    Op::new(GroupOp::Describe { intervals }, expected)
+}
+
+/// Applies an encoded catalog command, and returns the encoded reply.
+pub(crate) fn change_catalog(command: Bytes) -> Op<GroupOp, Bytes> {
+    Op::new(GroupOp::Catalog { command }, expected!(write, GroupReply::Catalog(reply) => reply))
+}
+
+/// The encoded reply that a catalog command would get, and whether it would change anything.
+pub(crate) fn dry_run_catalog(command: Bytes) -> Op<GroupOp, (Bytes, bool)> {
+    let expected = expected!(read, GroupReply::DryRun { reply, changes } => (reply, changes));
+    Op::new(GroupOp::DryRunCatalog { command }, expected)
+}
+
+/// The stored keys and values of at most `limit` catalog rows.
+pub(crate) fn read_catalog(part: CatalogPart, limit: u32) -> Op<GroupOp, Vec<(Bytes, Bytes)>> {
+    Op::new(GroupOp::ReadCatalog { part, limit }, expected!(read, GroupReply::CatalogRows(rows) => rows))
+}
+
+/// The progress of those `jobs` that have reported any.
+pub(crate) fn job_progress(jobs: Vec<JobId>) -> Op<GroupOp, Vec<JobProgress>> {
+    Op::new(GroupOp::JobProgress { jobs }, expected!(read, GroupReply::JobProgress(progress) => progress))
+}
+
+/// The group's encoded state for a job.
+pub fn observe_move(job: JobId) -> Op<GroupOp, Bytes> {
+    Op::new(GroupOp::ObserveMove { job }, expected!(read, GroupReply::MoveFacts(facts) => facts))
+}
+
+/// The checksum of an outgoing range as of the entry that armed its tracker.
+pub fn sum_range(job: JobId, armed_at: u64) -> Op<GroupOp, BaseChecksum> {
+    Op::new(GroupOp::SumRange { job, armed_at }, expected!(read, GroupReply::RangeSum(checksum) => checksum))
+}
+
+/// Applies an encoded move step. Like the operations below, returns whether that changed anything.
+pub fn move_step(command: Bytes) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::MoveStep { command }, CHANGED)
+}
+
+/// Drops the retirement markers of the jobs below an id.
+pub fn forget_jobs(below: JobId) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::ForgetJobs { below }, CHANGED)
+}
+
+/// Joins the owned intervals that cover `interval`.
+pub(crate) fn join_intervals(interval: Interval) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::JoinIntervals { interval }, CHANGED)
+}
+
+/// Logs a keyspace step that the map at `observed_version` routed.
+pub fn keyspace_step(step: KeyspaceStep, observed_version: CatalogVersion) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::Keyspace { step, observed_version }, CHANGED)
+}
+
+/// Throttles the writes to a job's range. A rate of zero removes the throttle.
+pub fn slow_writers(job: JobId, epoch: JobEpoch, bytes_per_second: u64, duration_ms: u32) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::SlowWriters { job, epoch, bytes_per_second, duration_ms }, CHANGED)
+}
