@@ -77,6 +77,7 @@ mod merge;
 mod node;
 mod objects;
 mod range_delete;
+mod reconnect;
 mod refresh;
 mod request;
 mod retry;

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! Watch ── initial scan, Expiries (pure)
-//!   └─ Feed ── Cursor (pure): the resolved timestamp, and the events above it
-//!        └─ Subscription ── Multiplexer: one stream and one task per node
+//!   └─ Subscriber ── Cursor (pure): the resolved timestamp, and the events above it
+//!        └─ Reconnector ── Subscription ── Multiplexer: one stream and one task per node
 //! ```
 //!
 //! A watch has no task of its own. It returns credit and reconnects inside [`Watch::next`], and keeps all state outside
@@ -12,10 +12,10 @@
 mod cursor;
 mod event;
 mod expiries;
-mod feed;
 mod multiplexer;
 mod position;
 mod query;
+mod subscriber;
 
 use std::time::Duration;
 
@@ -26,11 +26,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 pub use self::event::{EventKind, WatchBatch, WatchEvent};
 use self::expiries::Expiries;
-use self::feed::Feed;
-pub(crate) use self::feed::{MAX_DOUBLINGS, RECONNECT};
 pub(crate) use self::multiplexer::Multiplexer;
 pub use self::position::WatchPosition;
 pub use self::query::WatchQuery;
+use self::subscriber::Subscriber;
 use crate::retry::is_temporary;
 use crate::{Client, Scan, ScanQuery};
 
@@ -45,7 +44,7 @@ const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(3_600);
 pub struct Watch {
     client: Client,
     query: WatchQuery,
-    feed: Feed,
+    subscriber: Subscriber,
     phase: Phase,
     start_ts: Timestamp,
     /// The history that its positions name. The watches of locks have none.
@@ -95,7 +94,7 @@ impl Watch {
     /// Creates a watch that starts, without a deadline, in the first call of [`Watch::next`].
     pub(crate) fn new(client: Client, query: WatchQuery) -> Self {
         Self {
-            feed: Feed::new(client.clone(), query.clone()),
+            subscriber: Subscriber::new(client.clone(), query.clone()),
             phase: Phase::Starting,
             start_ts: Timestamp::ZERO,
             history: None,
@@ -124,14 +123,14 @@ impl Watch {
 
     /// Why the watch is reconnecting, if it is.
     pub fn interruption(&self) -> Option<&Error> {
-        self.feed.interruption()
+        self.subscriber.interruption()
     }
 
     /// Asks the node to advance `resolved_ts` to the present. From then on [`Watch::next`] also returns batches without
     /// events. Earlier ones may come first, so read until `resolved_ts` is high enough.
     pub fn request_progress(&mut self) {
         self.returns_empty = true;
-        self.feed.request_progress();
+        self.subscriber.request_progress();
     }
 
     /// Waits for the next events. If the node fails or stalls, the watch resumes on any node, whatever the client's
@@ -155,7 +154,7 @@ impl Watch {
     }
 
     fn fail(&mut self, error: &Error) {
-        self.feed.unsubscribe();
+        self.subscriber.unsubscribe();
         self.phase = Phase::Failed(error.clone());
     }
 
@@ -169,7 +168,7 @@ impl Watch {
     }
 
     async fn start(&mut self) -> Result<Option<WatchBatch>, Error> {
-        self.start_ts = self.feed.next().await?.resolved_ts;
+        self.start_ts = self.subscriber.next().await?.resolved_ts;
         let WatchQuery { ref interval, initial, previous, expiries, .. } = self.query;
         self.phase = if initial || expiries {
             let query = ScanQuery { keys_only: !initial && !previous, ..ScanQuery::new(interval.clone()) };
@@ -209,12 +208,12 @@ impl Watch {
 
     async fn receive(&mut self) -> Result<Option<WatchBatch>, Error> {
         let received = match self.expiry_due {
-            Some(due) => timeout_at(due, self.feed.next()).await.ok(),
-            None => Some(self.feed.next().await),
+            Some(due) => timeout_at(due, self.subscriber.next()).await.ok(),
+            None => Some(self.subscriber.next().await),
         };
         let Some(mut batch) = received.transpose()? else {
             self.expiry_due = None;
-            self.feed.request_progress();
+            self.subscriber.request_progress();
             return Ok(None);
         };
         if self.query.expiries {
