@@ -103,7 +103,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
 
 fn parse(text: &str, notation: Notation) -> Result<Vec<Operation>, UsageError> {
     let mut operations = Vec::new();
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    let (text, _) = encoding_rs::UTF_8.decode_with_bom_removal(text.as_bytes());
+    for (number, line) in (1..).zip(text.lines()) {
         // Skip comments before splitting, because they may contain unclosed quotes.
         if line.trim_start().starts_with('#') {
             continue;

@@ -26,8 +26,11 @@ pub(crate) struct State(BTreeMap<String, Arc<Collection>>);
 impl State {
     /// Turns each field of a JSON object into a collection whose type is still open.
     pub fn from_legacy(bytes: &[u8]) -> serde_json::Result<Self> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        let fields: BTreeMap<String, Json> = serde_json::from_slice(bytes)?;
+        let (text, is_malformed) = encoding_rs::UTF_8.decode_with_bom_removal(bytes);
+        if is_malformed {
+            return Err(serde::de::Error::custom("it is not UTF-8"));
+        }
+        let fields: BTreeMap<String, Json> = serde_json::from_str(&text)?;
         Ok(Self(fields.into_iter().map(|(name, value)| (name, Arc::new(Collection::Legacy(value)))).collect()))
     }
 

@@ -71,6 +71,12 @@ fn a_value_of_another_rust_type_is_an_error() {
 }
 
 #[test]
+fn a_legacy_file_that_is_not_utf8_is_refused() {
+    let error = State::from_legacy(b"{\"a\": \"\xe9\"}").unwrap_err();
+    assert!(error.to_string().contains("not UTF-8"), "{error}");
+}
+
+#[test]
 fn a_legacy_field_has_every_type_that_fits_until_an_op_decides() {
     let number = "\u{feff}{\r\n\"a\": 9007199254740993\r\n}\r\n";
     assert_eq!(SCALAR.get(&seeded(number, [])).unwrap(), Some(json!(9_007_199_254_740_993_i64)));

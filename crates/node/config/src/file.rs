@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use encoding_rs::{Encoding, UTF_8};
+use encoding_rs::UTF_8;
 
 use super::{ConfigError, Sources};
 
@@ -27,8 +27,7 @@ fn read(path: &Path) -> Result<String, String> {
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, and converts all line breaks to LF.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
-    let (text, invalid) = encoding.decode_without_bom_handling(&bytes[mark_bytes..]);
+    let (text, encoding, invalid) = UTF_8.decode(bytes);
     if text.contains('\0') {
         return Err("it has zero bytes, like UTF-32 or UTF-16 without a byte-order mark; save it as UTF-8".to_owned());
     }

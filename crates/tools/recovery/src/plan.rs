@@ -212,10 +212,9 @@ impl Plan {
     /// If it is not a plan of this release, was edited, or is inconsistent.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecoveryError> {
         let advice = "pass the unchanged file that `drover recover plan` wrote, and use one release for all steps";
-        if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-            return Err(refused("the file is UTF-16, but a plan is UTF-8", advice));
-        }
-        let parsed = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes));
+        // Malformed bytes become U+FFFD, so the plan then fails to parse or to match its checksum.
+        let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+        let parsed = serde_json::from_str(&text);
         let plan: Self = parsed.map_err(|error| refused(format!("this is not a recovery plan: {error}"), advice))?;
         plan.check().map(|()| plan)
     }

@@ -3,6 +3,7 @@
 use std::io::BufRead;
 
 use anyhow::Context as _;
+use encoding_rs::UTF_8;
 use tokio::sync::mpsc;
 
 /// A line reader with its own thread, so that reads never block the runtime.
@@ -33,9 +34,10 @@ impl Script {
     pub async fn next(&mut self) -> anyhow::Result<Option<String>> {
         let Some(line) = self.lines.recv().await else { return Ok(None) };
         self.number += 1;
-        let line = String::from_utf8(line.context("cannot read standard input")?);
-        let line = line.context("it is not UTF-8; write other bytes as \\xNN")?;
-        Ok(Some(line.trim_start_matches('\u{feff}').to_owned()))
+        let bytes = line.context("cannot read standard input")?;
+        let (line, is_malformed) = UTF_8.decode_with_bom_removal(&bytes);
+        anyhow::ensure!(!is_malformed, "it is not UTF-8; write other bytes as \\xNN");
+        Ok(Some(line.into_owned()))
     }
 }
 

@@ -47,9 +47,10 @@ impl fmt::Debug for KeyFile {
 
 /// Returns the keys of one profile. Errors never repeat the text.
 pub fn parse(text: &str, profile: &str) -> io::Result<AwsCredential> {
+    let (text, _) = encoding_rs::UTF_8.decode_with_bom_removal(text.as_bytes());
     let mut section = None;
     let mut values = BTreeMap::new();
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         if let Some(rest) = line.strip_prefix('[') {
             section = rest.split_once(']').map(|(name, _)| name.trim());
         } else if let Some((name, value)) = line.split_once('=').filter(|_| section == Some(profile)) {

@@ -196,6 +196,10 @@ fn a_plan_may_be_reformatted_but_not_edited() {
     let plan = plan(&[sample()], OPTIONS).unwrap();
     let text = String::from_utf8(plan.encode()).unwrap();
     assert_eq!(Plan::decode(format!("\u{feff}{}", text.replace('\n', "\r\n")).as_bytes()).unwrap(), plan);
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(order).collect();
+        assert_eq!(Plan::decode(&utf16).unwrap(), plan);
+    }
     assert_refused(Plan::decode(text.replace("intact", "lost").as_bytes()), "was edited");
     assert_refused(Plan::decode(&sample().encode()), "not a recovery plan");
     let edits: [fn(&mut Plan); 6] = [
