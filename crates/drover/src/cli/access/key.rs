@@ -6,8 +6,8 @@ use clap::Subcommand;
 use futures::TryFutureExt;
 use serde_json::json;
 
-use super::apply;
 use super::token::{Ttl, describe_expiry, extended, list, parse_ttl};
+use super::{Subject, apply};
 use crate::cli::{Exit, Global, Output, Settle, change, notice};
 
 #[derive(Debug, Subcommand)]
@@ -54,11 +54,13 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             Ok(Exit::Done)
         }
         Command::Extend { id, ttl } => {
-            apply(global, output, ("access-key", id), client.extend_token(id, ttl.0).map_ok(extended)).await
+            let call = client.extend_token(id, ttl.0).map_ok(extended);
+            apply(global, output, Subject { noun: "access-key", name: id }, call).await
         }
         Command::List => list(global, "access_keys", client.access_keys().await?, output),
         Command::Revoke { id } => {
-            apply(global, output, ("access-key", id), client.revoke_token(id).map_ok(|()| "revoked")).await
+            let call = client.revoke_token(id).map_ok(|()| "revoked");
+            apply(global, output, Subject { noun: "access-key", name: id }, call).await
         }
     }
 }

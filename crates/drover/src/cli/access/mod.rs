@@ -13,13 +13,21 @@ use serde_json::{Map, Value, json};
 
 use super::{Exit, Global, Notation, Output, Settle, change};
 
-/// Runs a change to the user, role or token `name`, and prints the outcome that it returns.
+/// The user, role, token or access key that a command changes.
+struct Subject<'a> {
+    /// Its subcommand, such as `access-key`.
+    noun: &'static str,
+    name: &'a str,
+}
+
+/// Runs a change to `subject`, and prints the outcome that it returns.
 async fn apply(
     global: &Global,
     output: &mut Output,
-    (noun, name): (&str, &str),
+    subject: Subject<'_>,
     call: impl Future<Output = Result<&'static str, Error>>,
 ) -> anyhow::Result<Exit> {
+    let Subject { noun, name } = subject;
     let outcome = change(Settle::Check(format!("{noun} list")), call).await?;
     let text = format!("{noun} {name}: {outcome}");
     global.print(output, &text, json!({ noun.replace('-', "_"): name, "outcome": outcome }))?;

@@ -5,7 +5,7 @@ use drover_client::{DEFAULT_KEYSPACE, Grant};
 use futures::TryFutureExt;
 use serde_json::json;
 
-use super::{apply, changed, format_grants, grants_json};
+use super::{Subject, apply, changed, format_grants, grants_json};
 use crate::cli::{Exit, Global, Output, UsageError, wildcard};
 
 const BUILT_IN: [[&str; 2]; 3] = [
@@ -79,21 +79,25 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Create(args @ Grants { name, .. }) => {
             let grants = args.parse(global)?;
             let client = global.connect_cluster().await?;
-            apply(global, output, ("role", name), client.create_role(name, &grants).map_ok(|()| "created")).await
+            let call = client.create_role(name, &grants).map_ok(|()| "created");
+            apply(global, output, Subject { noun: "role", name }, call).await
         }
         Command::Grant(args @ Grants { name, .. }) => {
             let grants = args.parse_some(global)?;
             let client = global.connect_cluster().await?;
-            apply(global, output, ("role", name), client.add_grants(name, &grants).map_ok(changed)).await
+            let call = client.add_grants(name, &grants).map_ok(changed);
+            apply(global, output, Subject { noun: "role", name }, call).await
         }
         Command::Revoke(args @ Grants { name, .. }) => {
             let grants = args.parse_some(global)?;
             let client = global.connect_cluster().await?;
-            apply(global, output, ("role", name), client.remove_grants(name, &grants).map_ok(|()| "changed")).await
+            let call = client.remove_grants(name, &grants).map_ok(|()| "changed");
+            apply(global, output, Subject { noun: "role", name }, call).await
         }
         Command::Delete { name } => {
             let client = global.connect_cluster().await?;
-            apply(global, output, ("role", name), client.delete_role(name).map_ok(|()| "deleted")).await
+            let call = client.delete_role(name).map_ok(|()| "deleted");
+            apply(global, output, Subject { noun: "role", name }, call).await
         }
     }
 }

@@ -9,7 +9,7 @@ use drover_client::TokenInfo;
 use futures::TryFutureExt;
 use serde_json::json;
 
-use super::apply;
+use super::{Subject, apply};
 use crate::cli::compat::format_time;
 use crate::cli::notation::parse_duration;
 use crate::cli::{Exit, Global, Output, Settle, change, notice};
@@ -72,11 +72,13 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
             Ok(Exit::Done)
         }
         Command::Extend { id, ttl } => {
-            apply(global, output, ("token", id), client.extend_token(id, ttl.0).map_ok(extended)).await
+            let call = client.extend_token(id, ttl.0).map_ok(extended);
+            apply(global, output, Subject { noun: "token", name: id }, call).await
         }
         Command::List => list(global, "tokens", client.tokens().await?, output),
         Command::Revoke { id } => {
-            apply(global, output, ("token", id), client.revoke_token(id).map_ok(|()| "revoked")).await
+            let call = client.revoke_token(id).map_ok(|()| "revoked");
+            apply(global, output, Subject { noun: "token", name: id }, call).await
         }
     }
 }

@@ -6,7 +6,7 @@ use futures::TryFutureExt;
 use serde_json::json;
 
 use super::token::describe_expiry;
-use super::{apply, changed, format_grants, format_list, grants_json};
+use super::{Subject, apply, changed, format_grants, format_list, grants_json};
 use crate::cli::{Exit, Global, Output};
 
 #[derive(Debug, Subcommand)]
@@ -49,16 +49,23 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
         Command::Whoami => whoami(global, &client, output).await,
         Command::List => list(global, &client, output).await,
         Command::Create { name, roles } => {
-            apply(global, output, ("user", name), client.create_user(name, &refs(roles)).map_ok(|()| "created")).await
+            let roles = refs(roles);
+            let call = client.create_user(name, &roles).map_ok(|()| "created");
+            apply(global, output, Subject { noun: "user", name }, call).await
         }
         Command::Grant(Roles { name, roles }) => {
-            apply(global, output, ("user", name), client.grant_roles(name, &refs(roles)).map_ok(changed)).await
+            let roles = refs(roles);
+            let call = client.grant_roles(name, &roles).map_ok(changed);
+            apply(global, output, Subject { noun: "user", name }, call).await
         }
         Command::Revoke(Roles { name, roles }) => {
-            apply(global, output, ("user", name), client.revoke_roles(name, &refs(roles)).map_ok(|()| "changed")).await
+            let roles = refs(roles);
+            let call = client.revoke_roles(name, &roles).map_ok(|()| "changed");
+            apply(global, output, Subject { noun: "user", name }, call).await
         }
         Command::Delete { name } => {
-            apply(global, output, ("user", name), client.delete_user(name).map_ok(|()| "deleted")).await
+            let call = client.delete_user(name).map_ok(|()| "deleted");
+            apply(global, output, Subject { noun: "user", name }, call).await
         }
     }
 }

@@ -204,10 +204,19 @@ fn headline(written: u64, thing: &str, is_preview: bool, target: &str) -> String
     format!("{written} {thing}{} {verb} to {target}", if written == 1 { "" } else { "s" })
 }
 
+/// The timestamps that describe a revert.
+#[derive(Clone, Copy)]
+struct Times {
+    /// When it began, which is also its id.
+    began: Timestamp,
+    to: Timestamp,
+    until: Timestamp,
+}
+
 /// The result as JSON.
-fn summary(counts: Map<String, Value>, [id, to, until]: [Timestamp; 3], dry_run: bool, undo: Option<&str>) -> Value {
+fn summary(counts: Map<String, Value>, times: Times, dry_run: bool, undo: Option<&str>) -> Value {
     let mut object = Value::Object(counts);
-    for (name, at) in [("id", id), ("to", to), ("until", until)] {
+    for (name, at) in [("id", times.began), ("to", times.to), ("until", times.until)] {
         object[name] = at.to_string().into();
     }
     object["dry_run"] = dry_run.into();
@@ -236,7 +245,7 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> Result<Exi
     let client = global.connect().await?;
     let names = KeyNames::fetch(&client).await?;
     if names.is_served() {
-        return served::run(global, args, (client, names.protocol), interval, output).await;
+        return served::run(global, args, client, names.protocol, interval, output).await;
     }
     args.check_native(global)?;
     let now = client.now().await?;
@@ -338,7 +347,8 @@ impl Job<'_> {
     }
 
     fn report(&self, tally: &Tally, undo: Option<&str>, output: &mut Output) -> std::io::Result<()> {
-        let object = summary(tally::fields(tally), [self.began, self.to, self.until], self.args.dry_run, undo);
+        let times = Times { began: self.began, to: self.to, until: self.until };
+        let object = summary(tally::fields(tally), times, self.args.dry_run, undo);
         self.global.print_lines(output, self.lines(tally, self.args.dry_run), object)
     }
 }

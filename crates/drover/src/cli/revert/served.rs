@@ -10,7 +10,7 @@ use indicatif::ProgressBar;
 
 use super::outcomes::{self, Outcomes};
 use super::plan::Plan;
-use super::{Args, NO_HOLD, PREVIEW_LEASE, ask, headline, hold_name, release_hold, resumable, summary};
+use super::{Args, NO_HOLD, PREVIEW_LEASE, Times, ask, headline, hold_name, release_hold, resumable, summary};
 use crate::cli::backup::moment;
 use crate::cli::{Exit, Global, Output, UsageError, notice, retry};
 
@@ -42,7 +42,8 @@ struct Pass {
 pub async fn run(
     global: &Global,
     args: Args,
-    (client, protocol): (Client, &'static Protocol),
+    client: Client,
+    protocol: &'static Protocol,
     names: Interval,
     output: &mut Output,
 ) -> anyhow::Result<Exit> {
@@ -241,7 +242,7 @@ impl Job<'_> {
     fn report(&self, pass: &Pass, output: &mut Output) -> std::io::Result<()> {
         let Self { global, args, plan, .. } = self;
         if global.json {
-            let times = [self.began, plan.to, plan.until];
+            let times = Times { began: self.began, to: plan.to, until: plan.until };
             return output.json(&summary(pass.outcomes.fields(), times, args.dry_run, None));
         }
         output.lines(self.lines(pass, args.dry_run))?;
