@@ -6,11 +6,11 @@
 //! # Invariants
 //!
 //! - An `Inner` talks to one cluster for life, and sends nothing once it has a successor.
-//! - Work of several calls runs on a [pinned](Client::pinned) client, so it never spans two clusters.
+//! - An operation that takes several calls runs on a [pinned](Client::pinned) client, so it never spans two clusters.
 //! - A successor has no record of its predecessor's writes. Idempotency keys and transaction ids therefore end with a
 //!   [`Tag`] of the history that they were made for, and no later `Inner` sends them.
-//! - The old cluster may have run on after it was replaced, and its successor cannot recognize the timestamps from
-//!   then. So the client sends it no timestamp from before it followed.
+//! - The old cluster may have kept running after it was replaced, and the successor cannot recognize the timestamps
+//!   that it issued then. The client therefore sends the successor no timestamp from before the switch.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -27,7 +27,7 @@ use crate::refresh::identity;
 use crate::retry::is_temporary;
 use crate::{Client, Keyspace};
 
-/// The start of a history id, or random if the cluster had none when the client connected.
+/// The first bytes of a history id. They are random if the cluster had none when the client connected.
 pub(crate) type Tag = [u8; 4];
 
 /// Placeholder id for a keyspace that the successor lacks. No cluster assigns this id, so requests fail as they do for
@@ -86,7 +86,7 @@ impl Inner {
         Err(Error::definite(Reason::WrongCluster, message))
     }
 
-    /// Refuses a timestamp that may be of the cluster that the client has left.
+    /// Refuses a timestamp from before the switch to this cluster, because the replaced cluster may have issued it.
     pub(crate) fn check_snapshot(&self, at: Option<Timestamp>) -> Result<(), Error> {
         let Some((at, since)) = at.zip(self.followed_at.get()).filter(|(at, since)| at < *since) else { return Ok(()) };
         let message = format!(
@@ -128,7 +128,7 @@ pub(crate) async fn probe(inner: Arc<Inner>) {
     let mut calls: FuturesUnordered<_> = suspects.map(|node| async move { (node, identity(node).await) }).collect();
     while let Some((node, response)) = calls.next().await {
         let refusal = match response {
-            // An upgrade gives a cluster its history id.
+            // The cluster may have been upgraded since the client connected, and have a history id only now.
             Ok(response) => {
                 inner.caller.learn_history(&response.cluster_id, response.history.as_deref());
                 continue;
@@ -156,7 +156,7 @@ async fn follow(old: &Inner, found: &Node, cluster: &str, history: &str) -> Resu
     let (mut nodes, caller) = settings.seeds()?;
     caller.pin(cluster);
     caller.learn_history(cluster, Some(history));
-    // The endpoints may be among the nodes that a recovery has left out.
+    // Add the node that answered as a seed: a recovery may have removed all the configured endpoints.
     if !found.is_endpoint() {
         nodes.push(Node::new(found.address(), found.id(), settings.connect_timeout, &caller)?);
     }
@@ -172,7 +172,7 @@ async fn follow(old: &Inner, found: &Node, cluster: &str, history: &str) -> Resu
             Err(error) => tracing::warn!(keyspace = name, %error, "the new cluster lacks a keyspace"),
         }
     }
-    // If another keyspace was opened meanwhile, the next probe starts again.
+    // Switch only if `keyspaces` maps every open keyspace. If one was opened meanwhile, the next probe tries again.
     let ids = old.keyspace_ids.lock();
     if *ids == opened && old.successor.set(Successor { cluster: cluster.to_owned(), client, keyspaces }).is_ok() {
         tracing::warn!(cluster, "another cluster has replaced this client's, which now follows it");

@@ -1,10 +1,11 @@
 //! Feeds: named watches whose position the cluster keeps.
 //!
-//! The node cuts the batches and issues their tokens. `stream` reopens a broken stream after the last token, and this
-//! file joins the responses and has the other calls.
+//! The node divides the events into batches, and issues a token for each. `stream` resumes after the last token when it
+//! reconnects. This file joins its responses into larger batches, and has the calls that acknowledge, list and drop
+//! feeds.
 //!
-//! A token covers all earlier batches too. So after a failure, the feed must not go on: it rewinds to its last
-//! acknowledgement.
+//! A token also acknowledges all earlier batches. If the consumer fails to handle a batch, a later token would
+//! skip it, so the feed rewinds to its last acknowledgement.
 
 mod stream;
 
@@ -33,7 +34,8 @@ const ACK_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub struct FeedQuery(v1::ReadFeedRequest);
 
 impl FeedQuery {
-    /// The feed of this name, which is created at the present if it does not exist. Otherwise it must have these keys.
+    /// The feed of this name. A missing feed is created, and starts at the current time. An existing one must
+    /// have these keys.
     pub fn new(name: &str, keys: Interval) -> Self {
         Self(v1::ReadFeedRequest { keys: Some(Keys::Range(encode_key_range(&keys))), ..Self::existing(name).0 })
     }
@@ -83,7 +85,8 @@ pub struct Feed {
     /// The token of the last batch, until [`Feed::ack`] has sent it.
     token: Option<FeedToken>,
     tracker: FeedTracker,
-    /// Set while a batch is handled or acknowledged, so that it stays set after an error or a cancellation.
+    /// Whether [`Feed::next`] must rewind first. It is set before a batch is handled or acknowledged, and cleared on
+    /// success, so an error or a cancellation leaves it set.
     must_rewind: bool,
 }
 
@@ -159,7 +162,8 @@ impl Client {
         Ok(call.await?.dropped)
     }
 
-    /// Records the feeds of the cluster whose backup is restored here as broken. Safe to repeat.
+    /// Records that these feeds of a backup's source cluster are broken in this cluster, which restores that backup.
+    /// Safe to repeat.
     #[doc(hidden)]
     pub async fn inherit_feeds(&self, feeds: &[v1::FeedName]) -> Result<(), Error> {
         let call = self.call_any_node(|node, timeout_ms| async move {
@@ -170,7 +174,7 @@ impl Client {
 }
 
 impl Feed {
-    /// Whether nothing had been acknowledged since the feed was created, when it was opened.
+    /// Whether the feed had never been acknowledged when this consumer opened it.
     pub fn is_new(&self) -> bool {
         self.created
     }
@@ -219,7 +223,8 @@ impl Feed {
         let mut bytes = 0;
         let mut next = Some(self.stream.next().await?);
         while let Some(v1::FeedBatch { events, token, resolved_ts, initial, .. }) = next {
-            // Prefer the token of a response with events. The node refuses to commit only such a token twice.
+            // Keep the token of the last response that has events. The node always refuses a second commit of such a
+            // token, whereas it may accept one that only reports progress.
             if batch.events.is_empty() || !events.is_empty() {
                 batch.token = self.tracker.token(token);
             }
@@ -229,7 +234,7 @@ impl Feed {
             batch.events.extend(
                 events.map(|event| if initial { WatchEvent { kind: EventKind::Initial, ..event } } else { event }),
             );
-            // A final error comes again in the next call.
+            // Drop an error here, so that the batch is not lost. If it is permanent, the next call gets it again.
             next = if bytes < JOINED_BYTES { self.stream.next().now_or_never().and_then(Result::ok) } else { None };
         }
         self.token = Some(batch.token.clone());

@@ -134,12 +134,13 @@ async fn read(global: &Global, args: ReadArgs, output: &mut Output) -> anyhow::R
             }
             delivery.end_line(output)?;
         }
-        // Print first, so that a kill repeats events instead of losing them.
+        // Deliver the events before acknowledging them, so that killing the process repeats events and loses none.
         if !batch.events.is_empty() {
             delivery.end_batch(output)?;
         }
         let is_last = until.is_some_and(|until| batch.resolved_ts >= until);
-        // The last batch counts even if it is empty, or a feed that is drained now and then would reach its limit.
+        // Acknowledge the last batch even if it is empty. Otherwise an idle feed that is only read with --drain would
+        // never advance, and would break at its lag limit.
         if !no_ack && (is_last || !batch.events.is_empty()) {
             client.ack_feed(&batch.token).await?;
         }

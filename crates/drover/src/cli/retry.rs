@@ -9,7 +9,7 @@ pub fn may_pass(error: &Error) -> bool {
     error.is_transient() || error.reason == Reason::Timeout
 }
 
-/// Repeats `request` for as long as `pause` says how long to wait after its error.
+/// Repeats `request` until it succeeds. After an error, `pause` returns how long to wait, or `None` to give up.
 pub async fn with_pauses<T, E>(
     mut pause: impl FnMut(&E) -> Option<Duration>,
     mut request: impl AsyncFnMut() -> Result<T, E>,

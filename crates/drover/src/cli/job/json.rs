@@ -11,7 +11,7 @@ pub fn status(keys: &RouteKeys, status: &SplitJobStatus) -> Value {
     let mut object = status.job.as_ref().map_or_else(|| json!({}), |found| job(keys, found));
     if let Some(progress) = &status.progress {
         let fields = json!({
-            // Empty where the HTTP API has null.
+            // An empty string if the job waits for nothing. The HTTP API has null instead.
             "waits_for": progress.waits_for,
             "tracked_left": progress.tracked_left,
             "write_pause_ms": progress.write_pause_ms,

@@ -86,7 +86,8 @@ pub fn pause_line(job: &SplitJob, pause: &SplitJobPause) -> String {
     format!("fence {} held writes for {about}{writes}, reads for {about}{reads}{lifted}", pause.fence)
 }
 
-/// Reports the longest write pause if it exceeded the budget, which limits only the projection.
+/// Reports the longest write pause if it exceeded the budget. That can happen, because the budget limits only the
+/// projected pause.
 pub fn excess_line(job: &SplitJob) -> Option<String> {
     let id = job.job_id;
     let allowed = u64::from(job.max_pause_ms);

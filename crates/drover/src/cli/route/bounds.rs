@@ -16,14 +16,16 @@ pub fn resolve(
     names: KeyNames,
     notation: Notation,
 ) -> Result<MoveWhat, UsageError> {
-    // A boundary that is no row's key is printed as it is stored, so it is accepted in that form.
+    // Accept an existing route boundary in its stored form, because `route list` prints some boundaries that way.
+    // Any other argument is a protocol's key, and stands for that key's first row.
     let bound = |key: &Bytes| match routes.iter().any(|route| route.start == key) {
         true => key.clone(),
         false => names.protocol.first_row(key),
     };
     let from = from.map(bound);
     let to = to.map(bound);
-    // A key cannot be compared with a hidden end, so the cluster must complete the range.
+    // If the user may not read the route's end, the CLI sees only a placeholder. It then sends just the start, and the
+    // cluster fills in the end.
     let has_hidden_end = |one: &Route| one.route_id == route.0 && one.end.as_deref().is_some_and(is_hidden);
     if let (Some(from), None) = (&from, &to)
         && !is_hidden(from)
@@ -66,7 +68,7 @@ fn is_hidden(key: &[u8]) -> bool {
     StandIn::parse(key).is_some()
 }
 
-/// Whether only the cluster knows which keys the route holds.
+/// Whether a bound of the route is a placeholder for a key that the user may not read.
 pub fn has_hidden_bound(route: &Route) -> bool {
     is_hidden(&route.start) || route.end.as_deref().is_some_and(is_hidden)
 }

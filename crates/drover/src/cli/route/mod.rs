@@ -150,7 +150,7 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     Ok(Exit::Done)
 }
 
-/// Returns the test for a route that has keys of the client's keyspace. A client of `default` sees all routes.
+/// Returns a predicate: whether a route has keys of the client's keyspace. For `default`, it accepts every route.
 async fn serves_keyspace(client: &Client) -> Result<impl Fn(&Route) -> bool + use<>, Error> {
     let ids: Option<BTreeSet<u64>> = match client.keyspace_id() {
         0 => None,
