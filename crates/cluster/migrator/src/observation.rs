@@ -40,11 +40,19 @@ impl TrackerSize {
         Self { rows: source.tracked_rows, bytes: source.tracked_bytes }
     }
 
-    /// The backlog after copying the first `copied` rows, as rows and estimated bytes.
-    pub(crate) fn backlog(&self, copied: u64) -> (u64, u64) {
+    /// The backlog after copying the first `copied` rows.
+    pub(crate) fn backlog(&self, copied: u64) -> Backlog {
         let rows = self.rows.saturating_sub(copied);
-        (rows, estimated_bytes(rows, self.rows, self.bytes))
+        Backlog { rows, bytes: estimated_bytes(rows, self.rows, self.bytes) }
     }
+}
+
+/// The tracked writes that remain to be copied.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Backlog {
+    pub(crate) rows: u64,
+    /// An estimate.
+    pub(crate) bytes: u64,
 }
 
 /// The size of the source's tracker and the copy's position in it.
@@ -77,8 +85,8 @@ impl Observation {
         self.source.as_ref()?.source.as_ref()
     }
 
-    /// The backlog of tracked writes, as rows and estimated bytes.
-    pub(crate) fn backlog(&self) -> (u64, u64) {
+    /// The backlog of tracked writes.
+    pub(crate) fn backlog(&self) -> Backlog {
         let listed = self.source_facts().map(|source| TrackerSize::of(&source.job)).unwrap_or_default();
         listed.backlog(self.import().map_or(0, |import| import.tracked))
     }
@@ -129,12 +137,12 @@ impl Observation {
 
     /// The projected write pause for a fence that starts now.
     pub(crate) fn projected(&self, measures: &Measurements) -> Duration {
-        projected_pause(&estimate(self.backlog().1, measures))
+        projected_pause(&estimate(self.backlog().bytes, measures))
     }
 
     /// Why the projected pause exceeds the job's budget, if it does.
     pub(crate) fn obstacle(&self, job: &SplitJob, measures: &Measurements) -> Option<Obstacle> {
-        obstacle(&estimate(self.backlog().1, measures), max_pause(job))
+        obstacle(&estimate(self.backlog().bytes, measures), max_pause(job))
     }
 
     /// The range's locks, or `None` if the source reported no state for the job.
@@ -162,7 +170,7 @@ impl Observation {
             target: self.target.as_ref().map_or(ImportView::Unreachable, MoveFacts::import_view),
             pause_fits: measures.cooldown_left(now).is_none()
                 && self.projected(measures) <= max_pause(job)
-                && !is_worth_a_round(&estimate(self.backlog().1, measures), left_before),
+                && !is_worth_a_round(&estimate(self.backlog().bytes, measures), left_before),
             old_lock: measures.locks.are_old(),
             locked: self.is_locked(),
             overrun: measures.fenced_for(now) > fence_limit(max_pause(job)),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::MigratorOptions;
 use crate::budget::LASTING_MISS;
 use crate::measure::Measurements;
-use crate::observation::{Observation, TrackerSize, estimate};
+use crate::observation::{Backlog, Observation, TrackerSize, estimate};
 use crate::projection::{commit_time, eta, projected_pause};
 use crate::stall::commits_are_slow;
 
@@ -54,18 +54,18 @@ impl Report<'_> {
         JobProgress { job, waits_for, write_pause_ms, read_pause_ms, ..measured }
     }
 
-    /// The fields that follow from the size of the copy and from its backlog, in rows and bytes.
-    fn measured(&self, import: Option<&ImportJob>, (tracked_left, backlog_bytes): (u64, u64)) -> JobProgress {
+    /// The fields that follow from the size of the copy and from its backlog.
+    fn measured(&self, import: Option<&ImportJob>, backlog: Backlog) -> JobProgress {
         let (bytes_copied, is_copied) = import.map_or((0, false), |import| (import.bytes, import.versions.done));
         let whole = if is_copied { bytes_copied } else { bytes_copied.max(self.size) };
-        let bytes_total = whole.saturating_add(backlog_bytes);
-        let projected = projected_pause(&estimate(backlog_bytes, self.measures));
+        let bytes_total = whole.saturating_add(backlog.bytes);
+        let projected = projected_pause(&estimate(backlog.bytes, self.measures));
         let eta = eta(bytes_total - bytes_copied, self.rate(), self.measures.written_per_second(), projected);
         JobProgress {
             bytes_copied,
             bytes_total,
             bytes_per_second: self.rate(),
-            tracked_left,
+            tracked_left: backlog.rows,
             projected_pause_ms: ms(projected),
             eta_ms: eta.filter(|_| self.size > 0 || is_copied).map(ms),
             ..JobProgress::default()

@@ -23,6 +23,13 @@ pub(crate) static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
     Semaphore::new((4 * cores).clamp(32, 256))
 });
 
+/// How many keys and intervals a read looks up.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ReadSize {
+    pub keys: usize,
+    pub intervals: usize,
+}
+
 impl Group {
     /// Runs `read`, which looks up a few keys and has no side effects. Clones `request` only if it needs the disk.
     pub(crate) async fn read_keys<R: Keyed + Clone + Send + Sync + 'static, T: Send + 'static>(
@@ -40,16 +47,16 @@ impl Group {
         Box::pin(self.read_disk(tenant, deadline, move |fsm| read(fsm, &request))).await
     }
 
-    /// Like [`Group::read_keys`], for any number of `keys` and `intervals`. A long read is always blocking work, which
+    /// Like [`Group::read_keys`], for any number of keys and intervals. A long read is always blocking work, which
     /// the caller limits.
     pub(crate) async fn read_sized<R: Keyed + Clone + Send + Sync + 'static, T: Send + 'static>(
         &self,
-        (keys, intervals): (usize, usize),
+        size: ReadSize,
         request: &R,
         deadline: Instant,
         read: impl Fn(&FsmHandle, &R) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Error> {
-        if keys <= MAX_INLINE_KEYS && intervals == 0 {
+        if size.keys <= MAX_INLINE_KEYS && size.intervals == 0 {
             return self.read_keys(request, deadline, read).await;
         }
         blocking::here(|| read(&self.fsm, request)).map_err(|error| self.read_error(error))

@@ -10,6 +10,7 @@ use drover_wire::refusal_to_error;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use crate::cold::ReadSize;
 use crate::fair::Tenant;
 use crate::group::Group;
 use crate::load::Request;
@@ -57,7 +58,8 @@ impl Group {
                 }
                 let _turn = self.batch_get_turn(&keys, deadline).await?;
                 let limits = self.options.limits;
-                let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
+                let size = ReadSize { keys: keys.len(), intervals: 0 };
+                let read = self.read_sized(size, &keys, deadline, move |fsm, keys| {
                     fsm.primary_get(keys, read_ts, observed, &limits)
                 });
                 let versions = read.await?;

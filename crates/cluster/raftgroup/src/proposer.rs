@@ -36,7 +36,7 @@ use crate::stamps::{Demand, Need};
 use crate::stats::GroupStats;
 use crate::step::reached;
 use crate::timestamps::SharedTimestamps;
-use crate::write_queue::{CANCELLED, Lane, PROPOSED, QUEUED, Queue, Queued, cost};
+use crate::write_queue::{CANCELLED, EntrySize, Lane, PROPOSED, QUEUED, Queue, Queued, cost};
 
 /// How long to keep waiting for an entry's result after the leadership that proposed it has ended.
 const GRACE_AFTER_LEADERSHIP: Duration = Duration::from_secs(1);
@@ -151,7 +151,7 @@ impl Proposer {
 struct Batch {
     leadership: Arc<Leadership>,
     /// The number of writes and their cost when the batch was formed.
-    size: (usize, usize),
+    size: EntrySize,
     writes: Vec<Queued>,
     demand: Demand,
     ticket: Ticket,

@@ -22,6 +22,7 @@ use futures::future::BoxFuture;
 use tokio::sync::SemaphorePermit;
 
 use crate::arrival;
+use crate::cold::ReadSize;
 use crate::fair::Tenant;
 use crate::group::Group;
 use crate::leadership::Leadership;
@@ -108,7 +109,8 @@ impl Group {
                 self.admit_snapshot(&Scope::Keys(&keys), Snapshot { at: read_ts, observed }, sender, deadline).await?;
                 let _turn = self.batch_get_turn(&keys, deadline).await?;
                 let limits = self.options.limits;
-                let read = self.read_sized((keys.len(), 0), &keys, deadline, move |fsm, keys| {
+                let size = ReadSize { keys: keys.len(), intervals: 0 };
+                let read = self.read_sized(size, &keys, deadline, move |fsm, keys| {
                     fsm.batch_get(keys, read_ts, observed, &limits)
                 });
                 let versions = read.await?;
@@ -144,7 +146,7 @@ impl Group {
                 let _turn = self.validation_turn(self.tenant(&request), scans, deadline).await?;
                 self.record_load(&Request::refresh(&request.reads, primary.as_ref()));
                 let limits = self.options.validation;
-                self.read_sized((keys, intervals), &request, deadline, move |fsm, request| {
+                self.read_sized(ReadSize { keys, intervals }, &request, deadline, move |fsm, request| {
                     fsm.check_refresh(request, primary.as_ref(), limits, observed)
                 })
                 .await?;

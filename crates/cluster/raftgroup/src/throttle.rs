@@ -72,7 +72,8 @@ impl Throttle {
     /// limit, if that belongs to a later epoch.
     fn set_limit(
         &self,
-        (job, epoch): (JobId, JobEpoch),
+        job: JobId,
+        epoch: JobEpoch,
         interval: &Interval,
         bytes_per_second: u64,
         now: Instant,
@@ -191,7 +192,7 @@ impl Group {
             let message = format!("job {job} has no unfenced outgoing range in group {} in epoch {epoch}", self.id);
             return Err(Error::definite(Reason::FailedPrecondition, message));
         };
-        Ok(leadership.throttle.set_limit((job, epoch), &source.interval, bytes_per_second, Instant::now(), duration))
+        Ok(leadership.throttle.set_limit(job, epoch, &source.interval, bytes_per_second, Instant::now(), duration))
     }
 
     /// Delays a write until its turn if it targets a throttled range.
@@ -216,7 +217,8 @@ mod tests {
 
     use super::*;
 
-    const JOB: (JobId, JobEpoch) = (JobId(5), JobEpoch(2));
+    const JOB: JobId = JobId(5);
+    const EPOCH: JobEpoch = JobEpoch(2);
     const LONG: Duration = Duration::from_secs(60);
 
     fn ms(ms: u64) -> Duration {
@@ -255,7 +257,7 @@ mod tests {
     /// A throttle of 1,000 bytes per second that has just admitted one write.
     fn busy(now: Instant, duration: Duration) -> Throttle {
         let throttle = Throttle::default();
-        assert!(throttle.set_limit(JOB, &range(), 1_000, now, duration));
+        assert!(throttle.set_limit(JOB, EPOCH, &range(), 1_000, now, duration));
         assert!(throttle.turn(&put("n"), now, now + LONG).is_none(), "the first write is not delayed");
         throttle
     }
@@ -309,7 +311,10 @@ mod tests {
         // Idle time earns no credit.
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), None);
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), Some(ms(100)));
-        assert!(throttle.set_limit(JOB, &range(), 2_000, now + ms(5_000), LONG), "the rate changes from the next turn");
+        assert!(
+            throttle.set_limit(JOB, EPOCH, &range(), 2_000, now + ms(5_000), LONG),
+            "the rate changes from the next turn"
+        );
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), Some(ms(200)));
         assert_eq!(wait(&throttle, &put("n"), now + ms(5_000), LONG), Some(ms(250)));
     }
@@ -329,13 +334,12 @@ mod tests {
     #[test]
     fn only_the_same_or_a_later_epoch_lifts_a_limit() {
         let now = Instant::now();
-        let (job, epoch) = JOB;
         let throttle = busy(now, LONG);
         let turn = throttle.turn(&put("n"), now, now + LONG).unwrap();
-        assert!(!throttle.lift(JobId(6), epoch) && !throttle.lift(job, JobEpoch(1)));
-        assert!(!throttle.set_limit((job, JobEpoch(1)), &range(), 1, now, LONG), "an older epoch");
+        assert!(!throttle.lift(JobId(6), EPOCH) && !throttle.lift(JOB, JobEpoch(1)));
+        assert!(!throttle.set_limit(JOB, JobEpoch(1), &range(), 1, now, LONG), "an older epoch");
         assert!(!turn.lifted.is_cancelled());
-        assert!(throttle.lift(job, JobEpoch(3)));
+        assert!(throttle.lift(JOB, JobEpoch(3)));
         assert!(turn.lifted.is_cancelled());
         assert_eq!(wait(&throttle, &put("n"), now, LONG), None);
     }

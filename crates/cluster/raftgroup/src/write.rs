@@ -7,6 +7,7 @@ use drover_types::{Error, Outcome, Reason, TxnWrite, WriteKind, WriteOp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use crate::cold::ReadSize;
 use crate::load::Request;
 use crate::read::scans_before_proposal;
 use crate::{Group, Tenant, arrival, stamps};
@@ -115,7 +116,7 @@ impl Group {
             WriteKind::Txn(step) => match step.as_ref() {
                 TxnWrite::Commit(commit) if commit.reads.intervals.is_empty() && state.locks == 0 => Ok(()),
                 TxnWrite::Commit(commit) => {
-                    let size = (commit.mutations.len(), commit.reads.intervals.len());
+                    let size = ReadSize { keys: commit.mutations.len(), intervals: commit.reads.intervals.len() };
                     let limits = self.options.validation;
                     self.read_sized(size, commit, deadline, move |fsm, commit| {
                         fsm.check_commit_unlocked(commit, observed)?;

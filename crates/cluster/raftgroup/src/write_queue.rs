@@ -106,6 +106,13 @@ pub struct Queue {
     pub window: Option<usize>,
 }
 
+/// The number of writes in an entry, and their cost.
+#[derive(Debug, Clone, Copy)]
+pub struct EntrySize {
+    writes: usize,
+    cost: usize,
+}
+
 impl Queue {
     pub fn enqueue_arrived(&mut self) {
         let mut arrived = std::mem::take(&mut self.arrived);
@@ -180,16 +187,16 @@ impl Queue {
     }
 
     /// Counts an entry as in flight. Returns the argument for [`Queue::entry_ended`].
-    pub fn entry_began(&mut self, writes: &[Queued]) -> (usize, usize) {
+    pub fn entry_began(&mut self, writes: &[Queued]) -> EntrySize {
         let cost: usize = writes.iter().map(|write| write.cost).sum();
         self.in_flight += writes.len();
         self.in_flight_cost += cost;
-        (writes.len(), cost)
+        EntrySize { writes: writes.len(), cost }
     }
 
-    pub fn entry_ended(&mut self, (operations, cost): (usize, usize)) {
-        self.in_flight -= operations;
-        self.in_flight_cost -= cost;
+    pub fn entry_ended(&mut self, size: EntrySize) {
+        self.in_flight -= size.writes;
+        self.in_flight_cost -= size.cost;
     }
 
     /// Whether to start an entry now, given `entries` in flight, of which `requested` still wait for timestamps.

@@ -182,7 +182,7 @@ impl Driver {
             return self.probe_before(job, &observation, &step, state, now).await.map(Some);
         }
         if step == (JobStep::CopyTracked { close: false }) {
-            state.left_before = Some(observation.backlog().1);
+            state.left_before = Some(observation.backlog().bytes);
             state.round = observation.tracker_progress().map(|tracker_progress| (tracker_progress, now));
         }
         if drover_guards::crashes_are_possible()

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::observe::{is_interrupted, until};
 use super::state::DriverState;
 use super::{BACKOFF, Driver, FENCED_BACKOFF, OBSERVE_TIMEOUT, STEP_TIMEOUT, StepResult, missing_state, source};
+use crate::measure::Measurements;
 use crate::observation::Observation;
 
 /// Timeout for a range checksum. It only catches a hung node; a dead node breaks the connection.
@@ -49,22 +50,7 @@ impl Driver {
             JobStep::CopyVersions => self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?,
             JobStep::CopyRecords => self.copy(job, observation, Some(RowKind::Record), false, state, catalog).await?,
             JobStep::CopyTracked { close } => self.copy(job, observation, None, close, state, catalog).await?,
-            JobStep::Scan => {
-                let armed_at = source(job, observation)?.job.armed_at;
-                let began = Instant::now();
-                let computing = self.cluster.checksum(job.source, job.id, armed_at, began + CHECKSUM_TIMEOUT).boxed();
-                let checksum = tokio::select! {
-                    biased;
-                    checksum = computing => checksum.inspect_err(|_| {
-                        if began.elapsed() > LONG_CHECKSUM {
-                            state.measures.track_stall(false, Instant::now().into());
-                        }
-                    })?,
-                    // Unlike a copy, ignore option changes, because a checksum has no rate limit.
-                    () = until(catalog.clone(), |known| is_interrupted(job, known)) => return Ok(StepResult::Next),
-                };
-                self.event(job, JobEvent::Scanned(checksum)).await?;
-            }
+            JobStep::Scan => self.checksum_source(job, observation, measures, catalog).await?,
             JobStep::ResolveLocks => {
                 let left = self.cluster.resolve_locks(&job.interval, Instant::now() + OBSERVE_TIMEOUT).await?;
                 if left > 0 {
@@ -122,21 +108,58 @@ impl Driver {
                 measures.released(Instant::now().into());
             }
             JobStep::RetireTarget => self.step(job, job.target, MoveStep::Retire).await?,
-            JobStep::Wait(WaitingFor::Resume | WaitingFor::Retry | WaitingFor::Turn | WaitingFor::Nothing) => {
-                return Ok(StepResult::Waits(IDLE_POLL));
-            }
-            JobStep::Wait(WaitingFor::Writers) => {
-                // The latency measurements may be stale.
-                self.probe(job, observation, measures).await?;
-                return Ok(StepResult::Waits(BACKOFF));
-            }
-            // The range is free, so nothing depends on this job.
-            JobStep::Wait(WaitingFor::Target) if job.range_is_free => return Ok(StepResult::Waits(IDLE_POLL)),
-            JobStep::Wait(WaitingFor::Source | WaitingFor::Target) => {
-                return Ok(StepResult::Waits(if measures.holds() { FENCED_BACKOFF } else { BACKOFF }));
+            JobStep::Wait(what) => {
+                return self.wait_time(job, observation, what, measures).await.map(StepResult::Waits);
             }
         }
         Ok(StepResult::Next)
+    }
+
+    /// Records the checksum of the source's rows in the catalog, unless the job is interrupted first.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets the deadline and times the checksum")]
+    async fn checksum_source(
+        &self,
+        job: &SplitJob,
+        observation: &Observation,
+        measures: &mut Measurements,
+        catalog: &watch::Receiver<Arc<Catalog>>,
+    ) -> Result<(), Error> {
+        let armed_at = source(job, observation)?.job.armed_at;
+        let began = Instant::now();
+        let computing = self.cluster.checksum(job.source, job.id, armed_at, began + CHECKSUM_TIMEOUT).boxed();
+        let checksum = tokio::select! {
+            biased;
+            checksum = computing => checksum.inspect_err(|_| {
+                if began.elapsed() > LONG_CHECKSUM {
+                    measures.track_stall(false, Instant::now().into());
+                }
+            })?,
+            // Unlike a copy, ignore option changes, because a checksum has no rate limit.
+            () = until(catalog.clone(), |known| is_interrupted(job, known)) => return Ok(()),
+        };
+        self.event(job, JobEvent::Scanned(checksum)).await
+    }
+
+    /// How long a job that waits for `what` sleeps before the next observation.
+    async fn wait_time(
+        &self,
+        job: &SplitJob,
+        observation: &Observation,
+        what: WaitingFor,
+        measures: &mut Measurements,
+    ) -> Result<Duration, Error> {
+        Ok(match what {
+            WaitingFor::Resume | WaitingFor::Retry | WaitingFor::Turn | WaitingFor::Nothing => IDLE_POLL,
+            WaitingFor::Writers => {
+                // The latency measurements may be stale.
+                self.probe(job, observation, measures).await?;
+                BACKOFF
+            }
+            // The range is free, so nothing depends on this job.
+            WaitingFor::Target if job.range_is_free => IDLE_POLL,
+            WaitingFor::Source | WaitingFor::Target if measures.holds() => FENCED_BACKOFF,
+            WaitingFor::Source | WaitingFor::Target => BACKOFF,
+        })
     }
 
     /// Assigns the range to the target in the catalog. The source has stopped serving, so a fresh floor timestamp is
