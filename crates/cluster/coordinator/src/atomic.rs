@@ -15,17 +15,24 @@ use crate::op;
 /// An append to a larger value, or a swap of one, takes a second log entry.
 const FIRST_RESERVED_BYTES: u32 = 4 << 10;
 
+/// An atomic operation on a user key.
+pub(crate) struct AtomicWrite {
+    pub key: Bytes,
+    pub op: Box<AtomicOp>,
+    pub idempotency: Option<Idempotency>,
+}
+
 impl Coordinator {
     /// Runs an atomic operation. A header or version that does not match is an outcome, and other failures are errors.
     pub(crate) async fn atomic(
         &self,
         sender: Sender,
         keyspace: KeyspaceId,
-        (key, mut op): (Bytes, Box<AtomicOp>),
-        idempotency: Option<Idempotency>,
+        write: AtomicWrite,
         deadline: Instant,
         hold: Hold<'_>,
     ) -> Result<Outcome, Error> {
+        let AtomicWrite { key, mut op, idempotency } = write;
         self.limits().check_key(&key)?;
         self.limits().check_value(&op.value)?;
         self.limits().check_batch(key.len() + op.value.len())?;

@@ -17,6 +17,7 @@ use futures::{FutureExt, TryFutureExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::answer::{Answer, Hold};
+use crate::atomic::AtomicWrite;
 use crate::cluster_version::ClusterVersion;
 use crate::cursor::Cursor;
 use crate::dispatch::{Attempts, Dispatcher};
@@ -241,7 +242,8 @@ impl Coordinator {
                     let idempotency = self.idempotency(options.idempotency)?;
                     Ok(Answer::Written(match kind {
                         WriteKind::Atomic { key, op } => {
-                            Box::pin(self.atomic(sender, keyspace, (key, op), idempotency, deadline, hold)).await?
+                            let write = AtomicWrite { key, op, idempotency };
+                            Box::pin(self.atomic(sender, keyspace, write, deadline, hold)).await?
                         }
                         kind => self.write(sender, keyspace, kind, idempotency, deadline).await?,
                     }))

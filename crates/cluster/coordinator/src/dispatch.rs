@@ -240,12 +240,7 @@ impl Dispatcher {
                 return Err(CallError::Failed(self.explain(group, attempts.timed_out())));
             }
             let believed = self.believed_leader(group);
-            let (target, pass_on) = match hint {
-                // The node that gave the hint may be able to reach a leader that this node cannot.
-                Some(hint) if self.leaders.is_unreachable(group, hint.leader, now) => (hint.from, true),
-                Some(hint) => (hint.leader, false),
-                None => (self.leaders.pick(group, believed, &members, now), false),
-            };
+            let (target, pass_on) = self.choose_target(group, hint, believed, &members, now);
             let until = self.attempt_timeout.deadline(repeat, timeouts, now, deadline);
             let until = write_timeout.map_or(until, |own| until.max(own.deadline(repeat, timeouts, now, deadline)));
             let failure = match self.attempt(target, group, op.clone(), pass_on, until).await {
@@ -267,13 +262,7 @@ impl Dispatcher {
             };
             let now = Instant::now();
             timeouts += u32::from(now >= until);
-            let suspicion = failure.suspicion().or(pass_on.then_some(Suspicion::NotLeading));
-            // A connected peer is not unreachable: the attempt just ran out of time.
-            let is_likely =
-                |suspicion: &Suspicion| *suspicion != Suspicion::Unreachable || !self.peers.is_connected(target);
-            if let Some(suspicion) = suspicion.filter(is_likely) {
-                self.leaders.suspect(group, target, suspicion, now);
-            }
+            self.note_failure(group, target, pass_on, &failure, now);
             // `attempts` outlives this call, so an unknown outcome is remembered when the caller routes the operation
             // to another group. A refusal there does not prove that this attempt had no effect.
             let next = decide(repeat, attempts.unknown, failure.clone());
@@ -292,16 +281,7 @@ impl Dispatcher {
                 }
                 Next::Again { leader, unknown } => {
                     attempts.unknown = unknown;
-                    hint = leader
-                        .filter(|leader| *leader != target && !pass_on)
-                        .map(|leader| Hint { leader, from: target });
-                    // The local replica cannot forward to a leader that this node cannot reach.
-                    if target == self.node
-                        && hint.is_some_and(|hint| self.leaders.is_unreachable(group, hint.leader, now))
-                    {
-                        self.leaders.suspect(group, target, Suspicion::NotLeading, now);
-                        hint = None;
-                    }
+                    hint = self.next_hint(group, target, leader.filter(|_| !pass_on), now);
                     // Follow a new hint immediately, but only twice in a row: two replicas may point at each other.
                     if hint.is_some() && followed < 2 {
                         followed += 1;
@@ -315,6 +295,45 @@ impl Dispatcher {
                 }
             }
         }
+    }
+
+    /// The node for the next attempt, and whether it should forward the operation to the leader.
+    fn choose_target(
+        &self,
+        group: GroupId,
+        hint: Option<Hint>,
+        believed: Option<NodeId>,
+        members: &[NodeId],
+        now: Instant,
+    ) -> (NodeId, bool) {
+        match hint {
+            // The node that gave the hint may be able to reach a leader that this node cannot.
+            Some(hint) if self.leaders.is_unreachable(group, hint.leader, now) => (hint.from, true),
+            Some(hint) => (hint.leader, false),
+            None => (self.leaders.pick(group, believed, members, now), false),
+        }
+    }
+
+    /// Makes later attempts avoid `target` if its failure shows that it is unreachable or does not lead.
+    fn note_failure(&self, group: GroupId, target: NodeId, pass_on: bool, failure: &Failure, now: Instant) {
+        let suspicion = failure.suspicion().or(pass_on.then_some(Suspicion::NotLeading));
+        // A connected peer is not unreachable: the attempt just ran out of time.
+        let is_likely =
+            |suspicion: &Suspicion| *suspicion != Suspicion::Unreachable || !self.peers.is_connected(target);
+        if let Some(suspicion) = suspicion.filter(is_likely) {
+            self.leaders.suspect(group, target, suspicion, now);
+        }
+    }
+
+    /// The hint to follow after `target` has named `leader`.
+    fn next_hint(&self, group: GroupId, target: NodeId, leader: Option<NodeId>, now: Instant) -> Option<Hint> {
+        let leader = leader.filter(|leader| *leader != target)?;
+        // The local replica cannot forward to a leader that this node cannot reach.
+        if target == self.node && self.leaders.is_unreachable(group, leader, now) {
+            self.leaders.suspect(group, target, Suspicion::NotLeading, now);
+            return None;
+        }
+        Some(Hint { leader, from: target })
     }
 
     /// Sends an operation to `target` once, whether or not it is the leader.

@@ -77,4 +77,4 @@ pub use options::CoordinatorOptions;
 pub use parking::{Parking, ParkingEvent, ParkingLimits, ParkingObserver};
 pub use retry::{Failure, Repeat, is_misrouted};
 pub use route_cache::{RouteCache, Wanted};
-pub use txn::OtherKeyspaces;
+pub use txn::{CommitPart, OtherKeyspaces};

@@ -13,34 +13,32 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::Token;
-use super::rows::{SCOPE, acknowledge, key, request};
+use super::rows::{acknowledge, key, request};
 use crate::dispatch::Attempts;
 use crate::keyspace::Sender;
-use crate::{Coordinator, OtherKeyspaces};
+use crate::{CommitPart, Coordinator, OtherKeyspaces};
 
 /// The most tokens in one commit.
 const MAX_ACKS: usize = 16;
-
-/// A transaction's part in one keyspace.
-type Part = ((Sender, KeyspaceId), CommitRequest);
 
 impl Coordinator {
     /// Returns the part that has the primary, and the other part, of a commit that has `feed_acks`.
     pub(crate) fn with_feed_acks(
         self: &Arc<Self>,
-        (scope, commit): Part,
+        own: CommitPart,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<(Part, OtherKeyspaces), Error>> {
+    ) -> BoxFuture<'_, Result<(CommitPart, OtherKeyspaces), Error>> {
         async move {
-            let positions = (SCOPE, self.positions_of(&commit, deadline).await?);
+            let request = self.positions_of(&own.request, deadline).await?;
+            let positions = CommitPart { sender: Sender::Native, keyspace: KeyspaceId::FEEDS, request };
             let only = |part| OtherKeyspaces { parts: vec![part], missing: Vec::new() };
-            if !commit.mutations.is_empty() {
-                return Ok(((scope, commit), only(positions)));
+            if !own.request.mutations.is_empty() {
+                return Ok((own, only(positions)));
             }
             // This node's map may not have the client's keyspace yet.
-            let routes = self.routes_for(scope.1, deadline).await;
-            routes.map_err(|error| Attempts::after(commit.number > 1).failed_before_sending(error))?;
-            Ok((positions, only((scope, commit))))
+            let routes = self.routes_for(own.keyspace, deadline).await;
+            routes.map_err(|error| Attempts::after(own.request.number > 1).failed_before_sending(error))?;
+            Ok((positions, only(own)))
         }
         .boxed()
     }

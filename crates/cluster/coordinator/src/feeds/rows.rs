@@ -19,10 +19,7 @@ use rand::RngExt;
 use super::position::{Position, Row, Token};
 use super::{broken, not_found};
 use crate::Coordinator;
-use crate::keyspace::Sender;
 use crate::op::{self, Op};
-
-pub(super) const SCOPE: (Sender, KeyspaceId) = (Sender::Native, KeyspaceId::FEEDS);
 
 /// By the id of their feed.
 pub(super) type Rows = BTreeMap<u64, Row>;

@@ -58,7 +58,8 @@ pub(crate) fn atomic(key: Bytes, op: Box<AtomicOp>) -> Op<WriteKind, (Option<Tim
 pub(crate) fn delete_range(interval: Interval) -> Op<WriteKind, RangeDeleted> {
     let expected = expected!(
         write,
-        Written(Outcome::RangeDeleted { commit_ts, deleted, resume: next }) => RangeDeleted { deleted, next, commit_ts },
+        Written(Outcome::RangeDeleted { commit_ts, deleted, resume }) =>
+            RangeDeleted { deleted, next: resume, commit_ts },
     );
     Op::new(WriteKind::DeleteRange { interval, resume: None }, expected)
 }

@@ -22,7 +22,7 @@ mod resolve;
 mod spans;
 
 pub(crate) use backlog::Backlog;
-pub use commit::OtherKeyspaces;
+pub use commit::{CommitPart, OtherKeyspaces};
 pub use held::Held;
 pub use inspect::{LockSweep, Prepared, PreparedTxn};
 pub use resolve::{LockStep, Resolution};

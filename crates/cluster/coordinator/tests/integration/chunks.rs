@@ -1,9 +1,9 @@
 //! Transactions that exceed the limits of a request.
 
 use bytes::Bytes;
-use drover_coordinator::CoordinatorOptions;
 use drover_coordinator::keyspace::Sender;
 use drover_coordinator::txn::LockSweep;
+use drover_coordinator::{CommitPart, CoordinatorOptions};
 use drover_raftgroup::GroupOptions;
 use drover_types::{Error, KeyspaceId, Limits, Mutation, Reason, Timestamp, TxnDecide, TxnUpdate, TxnWrite, WriteKind};
 
@@ -20,8 +20,8 @@ async fn commit(fixture: &Fixture, id: u8, start_ts: Timestamp, sides: &[&str]) 
     let keys = sides.iter().flat_map(|side| (0..5_000).map(move |n| Bytes::from(format!("{side}{n:04}"))));
     let mutations = keys.map(|key| Mutation { key, update: TxnUpdate::Put { value: "large".into(), ttl_ms: None } });
     let request = request(id, start_ts, mutations.collect(), &["b"]);
-    let scope = (Sender::Native, KeyspaceId::DEFAULT);
-    fixture.coordinator.commit_large(scope, request, Default::default(), None, Limits::default(), soon()).await
+    let part = CommitPart { sender: Sender::Native, keyspace: KeyspaceId::DEFAULT, request };
+    fixture.coordinator.commit_large(part, Default::default(), None, Limits::default(), soon()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_coordinator::OtherKeyspaces;
+use drover_coordinator::{CommitPart, OtherKeyspaces};
 use drover_datadir::disk::DiskUse;
 use drover_types::{Error, Limits, Reservation, Timestamp};
 use drover_wire::CommitRequest;
@@ -104,15 +104,19 @@ impl Large {
         not_after: Option<Timestamp>,
     ) -> Result<Timestamp, Error> {
         let front = self.attachment.front();
-        let scope = |attachment: &Attachment| (attachment.sender(), attachment.id());
-        let parts = others.into_iter().map(|(attachment, part)| (scope(attachment), part)).collect();
+        let part = |attachment: &Attachment, request| CommitPart {
+            sender: attachment.sender(),
+            keyspace: attachment.id(),
+            request,
+        };
+        let parts = others.into_iter().map(|(attachment, request)| part(attachment, request)).collect();
         let others = OtherKeyspaces { parts, missing };
         let _permit = front.admit(DiskUse::Negligible)?;
         let timer = front.metrics().requests.start("Commit");
         let deadline = Instant::now() + front.max_commit() * DEADLINE_FACTOR;
         let _span = trace::span(Phase::Commit);
         let result =
-            front.coordinator().commit_large(scope(first), commit, others, not_after, self.limits, deadline).await;
+            front.coordinator().commit_large(part(first, commit), others, not_after, self.limits, deadline).await;
         timer.finish(result.as_ref().map(drop).map_err(|error| error.reason));
         result
     }

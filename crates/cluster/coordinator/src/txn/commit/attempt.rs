@@ -5,7 +5,9 @@ use std::sync::Arc;
 use drover_fsm::TxnCrash;
 use drover_guards::{self as guards, Guard, Moment, Place};
 use drover_raftgroup::reached;
-use drover_types::{Attempt, Certainty, Error, KeyspaceId, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef};
+use drover_types::{
+    Attempt, CatalogVersion, Certainty, Error, KeyspaceId, Reason, Timestamp, TxnCommit, TxnDecide, TxnRef,
+};
 
 use super::{CommitAttempt, Ended, Origin, check_not_after, lock_conflict, too_late};
 use crate::dispatch::{Attempts, CallError};
@@ -188,36 +190,8 @@ impl CommitAttempt<'_> {
         is_first: bool,
         unknown: bool,
     ) -> Result<Timestamp, Ended> {
-        let undecided = async {
-            let mut commit_ts = None;
-            if !guards::on(Guard::TxnTimestampAfterPrepares) {
-                commit_ts = Some(self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?);
-            }
-            let changes_at = self.prepare_all(plan, is_first).await?;
-            reached(Place::TxnPrepared).await;
-            if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
-                self.refresh(self.coordinator.next_timestamp(self.deadline).await?, changes_at).await?;
-            }
-            // Get the commit timestamp only once every key is locked. A reader that missed a lock then has a lower
-            // timestamp, so the commit cannot change its snapshot.
-            let commit_ts = match commit_ts {
-                Some(commit_ts) => commit_ts,
-                None => self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?,
-            };
-            reached(Place::TxnTimestamped).await;
-            check_not_after(self.not_after, commit_ts)?;
-            // Validate at the commit timestamp itself. At any earlier one, a write could land between the validation
-            // and the commit without being noticed.
-            if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {
-                self.refresh(commit_ts, changes_at).await?;
-            }
-            self.check_sums(commit_ts, changes_at)?;
-            self.coordinator.check_missing(&self.origin.missing, self.step_deadline()).await?;
-            reached(Place::TxnRefreshed).await;
-            Ok::<_, Ended>(commit_ts)
-        };
         let commit_ts = tokio::select! {
-            commit_ts = undecided => commit_ts,
+            commit_ts = self.prepare_and_validate(plan, is_first) => commit_ts,
             never = self.heartbeats() => match never {},
         };
         let commit_ts = match commit_ts {
@@ -234,31 +208,7 @@ impl CommitAttempt<'_> {
             }
         };
         if !guards::on(Guard::TxnAnswerAfterDecision) {
-            let coordinator = Arc::clone(self.coordinator);
-            let request = self.request.clone();
-            let txn = self.txn;
-            let fingerprint = self.fingerprint;
-            let deadline = self.deadline;
-            let prepared_by = plan.version;
-            let origin = self.origin.clone();
-            let not_after = self.not_after;
-            let is_chunked = self.is_chunked;
-            tokio::spawn(async move {
-                let coordinator = &coordinator;
-                let request = &request;
-                let this = CommitAttempt {
-                    coordinator,
-                    request,
-                    origin,
-                    txn,
-                    fingerprint,
-                    not_after,
-                    is_chunked,
-                    blocked: 0,
-                    deadline,
-                };
-                drop(this.decide(commit_ts, prepared_by).await);
-            });
+            self.decide_in_the_background(commit_ts, plan.version);
             return Ok(commit_ts);
         }
         // Keep renewing the primary lock until the decision is applied. A blocked request could otherwise roll the
@@ -292,5 +242,63 @@ impl CommitAttempt<'_> {
                 self.end(error, unknown, plan).await
             }
         }
+    }
+
+    /// Runs the steps before the decision, and returns the commit timestamp.
+    async fn prepare_and_validate(&self, plan: &Plan, is_first: bool) -> Result<Timestamp, Ended> {
+        let mut commit_ts = None;
+        if !guards::on(Guard::TxnTimestampAfterPrepares) {
+            commit_ts = Some(self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?);
+        }
+        let changes_at = self.prepare_all(plan, is_first).await?;
+        reached(Place::TxnPrepared).await;
+        if !guards::on(Guard::TxnRefreshAtCommitTimestamp) {
+            self.refresh(self.coordinator.next_timestamp(self.deadline).await?, changes_at).await?;
+        }
+        // Get the commit timestamp only once every key is locked. A reader that missed a lock then has a lower
+        // timestamp, so the commit cannot change its snapshot.
+        let commit_ts = match commit_ts {
+            Some(commit_ts) => commit_ts,
+            None => self.coordinator.commit_timestamp(&self.request.mutations, self.deadline).await?,
+        };
+        reached(Place::TxnTimestamped).await;
+        check_not_after(self.not_after, commit_ts)?;
+        // Validate at the commit timestamp itself. At any earlier one, a write could land between the validation
+        // and the commit without being noticed.
+        if guards::on(Guard::TxnRefresh) && guards::on(Guard::TxnRefreshAtCommitTimestamp) {
+            self.refresh(commit_ts, changes_at).await?;
+        }
+        self.check_sums(commit_ts, changes_at)?;
+        self.coordinator.check_missing(&self.origin.missing, self.step_deadline()).await?;
+        reached(Place::TxnRefreshed).await;
+        Ok(commit_ts)
+    }
+
+    /// Runs only while [`Guard::TxnAnswerAfterDecision`] is disabled.
+    fn decide_in_the_background(&self, commit_ts: Timestamp, prepared_by: CatalogVersion) {
+        let coordinator = Arc::clone(self.coordinator);
+        let request = self.request.clone();
+        let txn = self.txn;
+        let fingerprint = self.fingerprint;
+        let deadline = self.deadline;
+        let origin = self.origin.clone();
+        let not_after = self.not_after;
+        let is_chunked = self.is_chunked;
+        tokio::spawn(async move {
+            let coordinator = &coordinator;
+            let request = &request;
+            let this = CommitAttempt {
+                coordinator,
+                request,
+                origin,
+                txn,
+                fingerprint,
+                not_after,
+                is_chunked,
+                blocked: 0,
+                deadline,
+            };
+            drop(this.decide(commit_ts, prepared_by).await);
+        });
     }
 }

@@ -22,18 +22,21 @@ pub(super) const CHUNK_RANGES: usize = 16;
 /// Timeout for one step, so that an unavailable group does not use up the long deadline.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The most that one chunk holds.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ChunkLimits {
+    pub rows: usize,
+    pub bytes: usize,
+}
+
 /// Splits `items` into runs within both limits. A run has at least one item.
-pub(super) fn split<T>(
-    mut items: &[T],
-    (max_rows, max_bytes): (usize, usize),
-    bytes_of: impl Fn(&T) -> usize,
-) -> Vec<&[T]> {
+pub(super) fn split<T>(mut items: &[T], limits: ChunkLimits, bytes_of: impl Fn(&T) -> usize) -> Vec<&[T]> {
     let mut chunks = Vec::new();
     while !items.is_empty() {
         let mut bytes = 0;
-        let fitting = items.iter().take(max_rows).take_while(|item| {
+        let fitting = items.iter().take(limits.rows).take_while(|item| {
             bytes += bytes_of(item);
-            bytes <= max_bytes
+            bytes <= limits.bytes
         });
         let (chunk, rest) = items.split_at(fitting.count().max(1));
         chunks.push(chunk);
@@ -43,8 +46,9 @@ pub(super) fn split<T>(
 }
 
 pub(super) fn split_reads(reads: &ReadSet) -> Vec<ReadSet> {
-    let keys = split(&reads.keys, (CHUNK_ROWS, CHUNK_BYTES), Bytes::len).into_iter();
-    let ranges = split(&reads.intervals, (CHUNK_RANGES, CHUNK_BYTES), |range| 2 * range.start().len()).into_iter();
+    let keys = split(&reads.keys, ChunkLimits { rows: CHUNK_ROWS, bytes: CHUNK_BYTES }, Bytes::len).into_iter();
+    let range_limits = ChunkLimits { rows: CHUNK_RANGES, bytes: CHUNK_BYTES };
+    let ranges = split(&reads.intervals, range_limits, |range| 2 * range.start().len()).into_iter();
     let keys = keys.map(|keys| ReadSet { keys: keys.to_vec(), intervals: Vec::new() });
     keys.chain(ranges.map(|ranges| ReadSet { keys: Vec::new(), intervals: ranges.to_vec() })).collect()
 }
@@ -111,6 +115,6 @@ mod tests {
     #[test]
     fn a_chunk_keeps_both_limits_unless_one_item_exceeds_them() {
         let expected: [&[usize]; 5] = [&[1, 1, 1], &[1, 9], &[2], &[11], &[1]];
-        assert_eq!(split(&expected.concat(), (3, 10), |bytes| *bytes), expected);
+        assert_eq!(split(&expected.concat(), ChunkLimits { rows: 3, bytes: 10 }, |bytes| *bytes), expected);
     }
 }

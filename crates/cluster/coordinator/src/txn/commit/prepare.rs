@@ -12,7 +12,7 @@ use drover_types::{
 use drover_wire::GroupOp;
 
 use super::blind::LockWait;
-use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, split};
+use super::chunks::{CHUNK_BYTES, CHUNK_ROWS, ChunkLimits, split};
 use super::increments::counters;
 use super::{CommitAttempt, Ended, RESOLVE_TIMEOUT, lock_conflict};
 use crate::dispatch::{Attempts, CallError};
@@ -76,7 +76,11 @@ impl CommitAttempt<'_> {
         // Each lock repeats the primary key, so with a long one a small entry could expand to gigabytes in apply.
         let overhead_bytes = self.coordinator.options().txn_prepare_overhead_bytes / plan.writers().count();
         let max_rows = overhead_bytes / self.primary().len();
-        let limits = if self.is_chunked { (max_rows.min(CHUNK_ROWS), CHUNK_BYTES) } else { (max_rows, usize::MAX) };
+        let limits = if self.is_chunked {
+            ChunkLimits { rows: max_rows.min(CHUNK_ROWS), bytes: CHUNK_BYTES }
+        } else {
+            ChunkLimits { rows: max_rows, bytes: usize::MAX }
+        };
         let chunks = split(&plan.parts[&group].mutations, limits, Mutation::payload_bytes);
         let mut changes_at = None;
         // Only the first chunk may wait for a fence. After it the attempt holds locks, and the fence waits for those.
