@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes fork.tar.gz and held-log.tar.gz into the current directory. Needs curl, jq and redis-cli, and in DROVER the absolute path of
+# Writes fork.tar.gz and held-log.tar.xz into the current directory. Needs curl, jq and redis-cli, and in DROVER the absolute path of
 # the release.
 set -euo pipefail
 # The clients need this name, but these nodes have no certificates.
@@ -13,7 +13,8 @@ trap 'jobs -p | xargs -r kill -9; rm -rf "$WORK"' EXIT
 export DROVER_ENDPOINTS=127.0.0.1:11972 DROVER_ACTOR=operator
 # Five years back, so that a test that depends on today's date fails from the first day.
 SHIFT_MS=-157680000000
-HELD_ENTRIES=1000
+# More than the default retention of 50,000.
+HELD_ENTRIES=52000
 REDIS_PORT=11979
 PIDS=()
 
@@ -67,11 +68,11 @@ exceeds() {
     (($(metric "$1" "$2") > $3))
 }
 
-#   archive NAME
+#   archive FILE
 archive() {
     jq -n --argjson killed_at_ms $(($(date +%s%3N) + SHIFT_MS)) --rawfile rows rows.txt '{$killed_at_ms, $rows}' >expected.json
-    # RocksDB's LOG files are diagnostics.
-    tar -czf "$OUT/$1.tar.gz" --exclude=LOG --exclude='LOG.old.*' node-{1,2,3} expected.json
+    # RocksDB's LOG files are diagnostics. With its largest dictionary, xz stores the logs of two nodes in the space of one.
+    XZ_OPT=-9 tar -caf "$OUT/$1" --exclude=LOG --exclude='LOG.old.*' node-{1,2,3} expected.json
     rm -r node-*
 }
 
@@ -94,10 +95,12 @@ done
 drover scan >rows.txt
 crash 1 2 3
 ls node-2/OUTDATED
-archive fork
+archive fork.tar.gz
 
 # Nodes 1 and 2 keep their logs for node 3. A `SET` has no request id, so its entry compresses well.
 found --storage-flush-interval-ms 10s
+# The log is kept only for a node that does not count as dead.
+drover balance set dead_after 1d
 crash 2
 start 2 --storage-flush-interval-ms 10s --redis-listen 127.0.0.1:$REDIS_PORT
 eventually prints OK redis-cli -p $REDIS_PORT SET held v
@@ -112,4 +115,4 @@ for id in 1 2; do
 done
 drover scan >rows.txt
 crash 1 2
-archive held-log
+archive held-log.tar.xz

@@ -30,7 +30,7 @@ fn tar(mode: &str, archive: &Path, dir: &Path, members: &[&str]) {
 
 /// Unpacks an archive into the cluster's directory, and returns its `expected.json`.
 fn unpack<T: DeserializeOwned>(archive: &Path, cluster: &Cluster) -> T {
-    tar("-xzf", archive, cluster.dir(), &[]);
+    tar("-xf", archive, cluster.dir(), &[]);
     serde_json::from_slice(&std::fs::read(cluster.dir().join("expected.json")).unwrap()).unwrap()
 }
 

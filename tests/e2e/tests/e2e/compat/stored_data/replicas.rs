@@ -53,7 +53,7 @@ async fn a_fork_of_release_0_8_is_reported_exported_and_repaired() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
 async fn a_node_catches_up_from_the_log_that_release_0_8_held_for_it() {
-    let cluster = open("held-log.tar.gz").await;
+    let cluster = open("held-log.tar.xz").await;
     cluster.assert_replicas_equal().await.unwrap();
     let log = cluster.node(NodeId(3)).log();
     assert!(!log.contains("snapshot installed"), "{log}");
