@@ -1,6 +1,6 @@
 {{/*
 `helm upgrade --reuse-values` ignores this chart's values.yaml. So the templates must work without any value that
-release 0.5 lacked, and hold the defaults of those values themselves.
+the last release lacked, and hold the defaults of those values themselves.
 */}}
 
 {{/* The prefix of every name. */}}

@@ -193,15 +193,12 @@ admits_user() {
 
 upgrade_from_the_released_chart() {
     local released values before list=(kubectl get 'statefulsets,services,deployments' -o custom-columns=:metadata.uid)
-    released="$(dirname "$0")/../release-0.5"
+    released="$(dirname "$0")/../release-0.8"
     values=(--values "$released/helm-values.yaml" --set replicas=3)
     kubectl config set-context test --namespace platform
     helm install drover "$released/chart.tar.gz" "${values[@]}"
     before="$("${list[@]}")"
     helm upgrade drover deploy/helm "${values[@]}"
-    helm rollback drover 1
-    helm upgrade drover "$(dirname "$0")/../release-0.7/chart.tar.gz" "${values[@]}"
-    helm upgrade drover deploy/helm --reuse-values
     helm rollback drover 1
     helm upgrade drover deploy/helm --reuse-values
     holds '.spec.template.spec | .securityContext.fsGroup == 10001 and (.volumes | tostring | contains("drover-root"))' statefulset drover
@@ -215,16 +212,10 @@ upgrade_from_the_released_chart() {
 }
 
 upgrade_from_the_released_manifest() {
-    local list=(kubectl get 'statefulsets,services,poddisruptionbudgets' -o 'custom-columns=:metadata.name,:metadata.uid') before release
+    local list=(kubectl get 'statefulsets,services,poddisruptionbudgets' -o 'custom-columns=:metadata.name,:metadata.uid') before
     kubectl config set-context test --namespace old
-    kubectl apply -f "$(dirname "$0")/../release-0.4/kubernetes.yaml"
+    kubectl apply -f "$(dirname "$0")/../release-0.8/kubernetes.yaml"
     before="$("${list[@]}")"
-    # As its TTL does.
-    kubectl delete job drover-init
-    for release in 0.5 0.6 0.7 0.8; do
-        kubectl apply -f "$(dirname "$0")/../release-$release/kubernetes.yaml"
-        kubectl delete job drover-init
-    done
     eval "$(block $PAGE '## Without Helm' sh)"
     diff <("${list[@]}") - <<<"$before"
 

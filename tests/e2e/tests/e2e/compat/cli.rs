@@ -6,7 +6,7 @@ use std::process::Command;
 use drover_config::{Config, Sources};
 use drover_testkit::cluster::drover_binary;
 
-use super::{RELEASE, assert_kept, recorded, recorded_lines};
+use super::{LAST_RELEASE, assert_kept, interface, interface_lines};
 
 /// Describes a command and its subcommands, one fact per line, from `-h`. Flags in `inherited` are left out.
 fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
@@ -46,22 +46,13 @@ fn describe_flag(line: &str) -> Vec<String> {
     facts
 }
 
-/// Released defaults that have changed. The changelog has an upgrade step for each.
-const CHANGED_DEFAULTS: &[&str] = &[
-    "drover server: --raft-read-mode VALUE defaults to lease",
-    "drover server: --storage-max-open-files VALUE defaults to 1024",
-];
-
 #[test]
 fn released_commands_and_flags_still_exist() {
-    let mut current = describe(&drover_binary().unwrap(), &[], &[]);
-    current.extend(CHANGED_DEFAULTS.iter().map(|fact| (*fact).to_owned()));
-    assert_kept(RELEASE, &recorded_lines(RELEASE, "cli.txt"), &current);
+    let current = describe(&drover_binary().unwrap(), &[], &[]);
+    assert_kept(LAST_RELEASE, &interface_lines("cli.txt"), &current);
 }
 
 #[test]
-fn released_configuration_files_load() {
-    for release in ["0.2", "0.3", "0.4", "0.5", "0.6"] {
-        Config::load(&Sources { file: Some(recorded(release, "drover.toml")), ..Sources::default() }).unwrap();
-    }
+fn the_released_configuration_file_loads() {
+    Config::load(&Sources { file: Some(interface("drover.toml")), ..Sources::default() }).unwrap();
 }

@@ -4,7 +4,7 @@ use drover_testkit::Cluster;
 use drover_testkit::cluster::http_get;
 use serde_json::Value;
 
-use super::{RELEASE, assert_kept, recorded_text};
+use super::{LAST_RELEASE, assert_kept, interface_text};
 
 fn entries(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
@@ -65,5 +65,5 @@ fn describe(text: &str) -> Vec<String> {
 async fn released_routes_and_their_fields_still_exist() {
     let cluster = Cluster::builder().start_alone(None).await.unwrap();
     let current = http_get(&cluster.nodes()[0].admin_address(), "/openapi.json").await.unwrap().body;
-    assert_kept(RELEASE, &describe(&recorded_text(RELEASE, "openapi.json")), &describe(&current));
+    assert_kept(LAST_RELEASE, &describe(&interface_text("openapi.json")), &describe(&current));
 }

@@ -1,7 +1,8 @@
 //! Programs and data of earlier releases keep working.
 //!
-//! `tests/e2e/release-VERSION/` records each release's stored data, and 0.6's interfaces too. The tests of those
-//! describe the recording and this build as lists of facts, and require every released fact to hold still.
+//! `tests/e2e/release-VERSION/` records each release's stored data, and `release-VERSION-interfaces/` the interfaces of
+//! the last one. The tests of those describe the recording and this build as lists of facts, and require every released
+//! fact to hold still.
 
 mod adoption;
 mod cli;
@@ -17,20 +18,23 @@ use drover_testkit::cluster::drover_binary;
 
 /// The version of [`released_binary`].
 pub const LAST_RELEASE: &str = "0.8";
-/// The release whose interfaces are recorded. The last release kept them.
-const RELEASE: &str = "0.6";
 
 /// Returns the path of a recorded file. Tests run in their package's directory.
 fn recorded(release: &str, name: &str) -> PathBuf {
     format!("release-{release}/{name}").into()
 }
 
-fn recorded_text(release: &str, name: &str) -> String {
-    std::fs::read_to_string(recorded(release, name)).unwrap()
+/// Returns the path of a file that records an interface of the last release.
+pub fn interface(name: &str) -> PathBuf {
+    format!("release-{LAST_RELEASE}-interfaces/{name}").into()
 }
 
-fn recorded_lines(release: &str, name: &str) -> Vec<String> {
-    recorded_text(release, name).lines().map(str::to_owned).collect()
+fn interface_text(name: &str) -> String {
+    std::fs::read_to_string(interface(name)).unwrap()
+}
+
+fn interface_lines(name: &str) -> Vec<String> {
+    interface_text(name).lines().map(str::to_owned).collect()
 }
 
 /// Returns the binary of the last release, which `scripts/test --deep` builds.

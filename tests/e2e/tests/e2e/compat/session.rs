@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::{RELEASE, check_kept, port_variables, recorded_lines, recorded_text};
+use super::{LAST_RELEASE, check_kept, interface_lines, interface_text, port_variables};
 use crate::port::{wait_all_serving, with_all_ports};
 use crate::registered::all_can_move;
 
@@ -58,7 +58,7 @@ async fn run(cluster: &Cluster, variables: &[(&str, String)], step: &str) -> Res
     facts.extend(child.wait().await.unwrap().code().map(|code| format!("exit={code}")));
     let released: Vec<_> = released.split_whitespace().map(str::to_owned).collect();
     eprintln!("{line}\n  {}", facts.join(" "));
-    check_kept(RELEASE, &released, &facts).map_err(|error| format!("{line}: {error}"))
+    check_kept(LAST_RELEASE, &released, &facts).map_err(|error| format!("{line}: {error}"))
 }
 
 /// Describes a scrape: the type of each metric, and the names of its labels.
@@ -80,18 +80,8 @@ async fn run_all(cluster: &Cluster, variables: &[(&str, String)], steps: &str) {
     }
 }
 
-/// The prefixes of the metrics that the changelog lists as removed.
-const REMOVED_METRICS: [&str; 5] = [
-    "drover_clock_ahead_ms",
-    "drover_clock_last_seen_unix_ms",
-    "drover_process_",
-    "drover_raftlog_write_microseconds_total",
-    "drover_replica_slowed_microseconds_total",
-];
-
 async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
-    let mut kept = recorded_lines(RELEASE, file);
-    kept.retain(|line| !REMOVED_METRICS.iter().any(|removed| line.starts_with(removed)));
+    let kept = interface_lines(file);
     // Some series appear only with their first event, or only on a leader.
     let scraped = wait_until("the released metrics", TIMEOUT, async || {
         let mut current = Vec::new();
@@ -99,7 +89,7 @@ async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
             let scrape = http_get_with(&cluster.dialer(), &node.admin_address(), "/metrics").await;
             current.extend(metrics(&scrape.map_err(|error| error.to_string())?.body));
         }
-        check_kept(RELEASE, &kept, &current).map(|()| current)
+        check_kept(LAST_RELEASE, &kept, &current).map(|()| current)
     });
     eprintln!("{file}: {:?}", std::collections::BTreeSet::from_iter(scraped.await.unwrap()));
 }
@@ -108,7 +98,7 @@ async fn assert_metrics_are_kept(cluster: &Cluster, file: &str) {
 async fn released_exit_codes_json_fields_and_metrics_still_exist() {
     let cluster = Cluster::builder().data_groups(2).with_tls().start().await.unwrap();
     all_can_move(&cluster.client().await.unwrap()).await;
-    let session = recorded_text(RELEASE, "session.txt");
+    let session = interface_text("session.txt");
     let (online, offline) = session.split_once("\n\n# The nodes are stopped.\n\n").unwrap();
     run_all(&cluster, &[], online).await;
     assert_metrics_are_kept(&cluster, "metrics.txt").await;
@@ -125,6 +115,6 @@ async fn the_released_commands_and_metrics_of_the_ports_still_exist() {
     let mut variables = vec![("OTHER_ETCD", etcd.address()), ("OTHER_REDIS", redis.address())];
     // The clients of later releases need TLS.
     variables.extend(port_variables("0.4", &cluster));
-    run_all(&cluster, &variables, &recorded_text(RELEASE, "ports-session.txt")).await;
+    run_all(&cluster, &variables, &interface_text("ports-session.txt")).await;
     assert_metrics_are_kept(&cluster, "ports-metrics.txt").await;
 }

@@ -8,6 +8,7 @@ use drover_config::PORTS;
 use serde_json::{Value, json};
 
 use super::{documents, in_checkout, items, read, run, strings, text, try_run, yaml};
+use crate::compat::{LAST_RELEASE, interface};
 use crate::programs::script;
 
 pub const NAMESPACE: &str = "shop";
@@ -47,36 +48,32 @@ fn the_manifest_is_up_to_date() {
 }
 
 #[test]
-fn the_values_of_each_release_still_give_its_objects() {
-    for (release, files) in [("0.5", "values helm-values"), ("0.6", "values helm-values helm-platform")] {
-        let values = files.split(' ').map(|name| format!("--values=release-{release}/{name}.yaml"));
-        let objects = documents(&run(template().args(values)));
-        for released in read(format!("release-{release}/helm-objects.txt")).lines() {
-            let (kind, name) = released.split_once(' ').unwrap();
-            assert!(
-                objects.iter().any(|object| object["kind"] == kind && object["metadata"]["name"] == name),
-                "{release}: {released}"
-            );
-        }
+fn the_values_of_the_last_release_still_give_its_objects() {
+    let mut helm = template();
+    helm.args(["values", "helm-values"].map(|name| format!("--values=release-{LAST_RELEASE}/{name}.yaml")));
+    let objects = documents(&run(helm.arg("--values").arg(interface("helm-platform.yaml"))));
+    for released in read(interface("helm-objects.txt")).lines() {
+        let (kind, name) = released.split_once(' ').unwrap();
+        assert!(
+            objects.iter().any(|object| object["kind"] == kind && object["metadata"]["name"] == name),
+            "{released}"
+        );
     }
 }
 
 /// `helm upgrade --reuse-values` renders the new templates with the old chart's defaults.
 #[test]
-fn the_defaults_of_each_release_give_the_same_objects() {
+fn the_defaults_of_the_last_release_give_the_same_objects() {
     let dir = tempfile::tempdir().unwrap();
     run(Command::new("cp").arg("-RLT").arg(in_checkout("deploy/helm")).arg(dir.path()));
-    for release in ["0.5", "0.6", "0.7", "0.8"] {
-        fs::copy(format!("release-{release}/values.yaml"), dir.path().join("values.yaml")).unwrap();
-        let released = format!("--values=release-{release}/helm-values.yaml");
-        for values in [
-            released.as_str(),
-            "--set=networkPolicy.enabled=true,serviceAccount.create=true,standby.enabled=true,standby.claim=a",
-        ] {
-            // The default of `antiAffinity` has changed, and the changelog says to set it.
-            let reused = run(template_of(dir.path()).args([values, "--set=init.always=true,antiAffinity=required"]));
-            assert_eq!(reused, run(template().arg(values)), "{release}");
-        }
+    fs::copy(format!("release-{LAST_RELEASE}/values.yaml"), dir.path().join("values.yaml")).unwrap();
+    let released = format!("--values=release-{LAST_RELEASE}/helm-values.yaml");
+    for values in [
+        released.as_str(),
+        "--set=networkPolicy.enabled=true,serviceAccount.create=true,standby.enabled=true,standby.claim=a",
+    ] {
+        let reused = run(template_of(dir.path()).args([values, "--set=init.always=true"]));
+        assert_eq!(reused, run(template().arg(values)), "{values}");
     }
 }
 
