@@ -16,7 +16,7 @@ use prost::Message;
 use super::excerpt::{Excerpt, Fingerprint, WINDOW};
 use crate::status::Nodes;
 
-/// The name under which nodes answer a [`Question`]. An older release answers that it has no such port.
+/// The name under which nodes answer a [`Question`].
 pub const PORT: &str = "forks";
 /// How long a leader tries to confirm its leadership with a majority. That fails if the majority needs the asking
 /// replica.

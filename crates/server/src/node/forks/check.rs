@@ -116,12 +116,10 @@ impl ForkCheck {
         let connected = self.peers.nodes().into_iter().filter(|node| self.peers.is_connected(*node));
         let asked = Vec::from_iter(connected.map(|node| async move { (node, self.ask(node, index, true).await) }));
         let answers = futures::future::join_all(asked).await;
-        let has_old_peer = answers.iter().any(|(_, answer)| matches!(answer, Ok(None)));
-        let leader = answers.into_iter().find_map(|(node, answer)| {
-            let Answer { log, proven_term, .. } = answer.ok()??;
+        let (leader, theirs) = answers.into_iter().find_map(|(node, answer)| {
+            let Answer { log, proven_term, .. } = answer.ok()?;
             Some((Sender { node, term: proven_term?, leads: true }, log))
-        });
-        let Some((leader, theirs)) = leader else { return has_old_peer.then_some(Finding::Unproven) };
+        })?;
         let mine = answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await;
         let why = match mine.compare(&theirs) {
             Finding::Contradicts(at) => differs(leader.node, at),
@@ -236,12 +234,9 @@ impl ForkCheck {
             // The log is empty, unless Raft has not published its metrics yet. In that case the store has applied entries.
             return if committed.is_none() { Ok(Ok(())) } else { Err("this replica is starting".to_owned()) };
         }
-        let finding = match self.ask(node, index, false).await? {
-            Some(Answer { log: theirs, .. }) => {
-                answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await.compare(&theirs)
-            }
-            None => Finding::Agrees,
-        };
+        let theirs = self.ask(node, index, false).await?.log;
+        let mine = answer::read(&self.log, &self.group, committed, theirs.commit_index(), index).await;
+        let finding = mine.compare(&theirs);
         let proof = evidence.or_else(|| match finding {
             Finding::Contradicts(at) => Some(differs(node, at)),
             Finding::Lacks(at) if must_have_committed => Some(lacks(node, at)),
@@ -269,7 +264,7 @@ impl ForkCheck {
             return Ok(false);
         }
         let answer = self.ask(sender.node, committed, true).await?;
-        Ok(answer.is_some_and(|answer| answer.proven_term == Some(sender.term)))
+        Ok(answer.proven_term == Some(sender.term))
     }
 
     /// Returns a reason to suspect a fork: a connected voter was restored from an old disk image, or another replica on
@@ -289,7 +284,7 @@ impl ForkCheck {
         }
         let voters = Vec::from_iter(self.group.raft().voter_ids().map(NodeId));
         let asked = voters.into_iter().filter(|node| self.peers.is_connected(*node)).map(|node| async move {
-            self.ask(node, committed, false).await.ok()?.filter(|answer| answer.is_outdated).map(|_| node)
+            self.ask(node, committed, false).await.ok().filter(|answer| answer.is_outdated).map(|_| node)
         });
         match futures::future::join_all(asked).await.into_iter().flatten().next() {
             Some(restored) => Ok(Some(format!(
@@ -302,11 +297,11 @@ impl ForkCheck {
         }
     }
 
-    /// Returns `None` if the node runs a release before 0.8.
-    async fn ask(&self, node: NodeId, committed: u64, wants_proof: bool) -> Result<Option<Answer>, String> {
+    async fn ask(&self, node: NodeId, committed: u64, wants_proof: bool) -> Result<Answer, String> {
         let question = Question { group: self.group.id().0, committed, wants_proof }.encode_to_vec().into();
         let answer = self.peers.ask_port(node, PORT, question, tokio::time::Instant::now() + ASK_TIMEOUT).await;
-        answer.map_err(|error| error.to_string())?.map(Answer::decode).transpose().map_err(|error| error.to_string())
+        let answer = answer.map_err(|error| error.to_string())?.ok_or_else(|| format!("node {node} is starting"))?;
+        Answer::decode(answer).map_err(|error| error.to_string())
     }
 }
 

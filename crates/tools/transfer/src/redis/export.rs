@@ -64,7 +64,7 @@ impl<'a> Export<'a> {
         let value_bytes = limit.and_then(|limit| limit.parse().ok()).unwrap_or(DEFAULT_VALUE_BYTES);
         let first = from
             .get("drover_keyspace")
-            .ok_or_else(|| input("the source does not name its keyspace; upgrade it to release 0.7"))?;
+            .ok_or_else(|| input("the source does not name its keyspace; pass a node's Redis port in --from"))?;
         // The watches start before the first key is read.
         let watch = async || Writes::watch(cluster.clone(), first.clone()).await;
         let writes = retry(is_temporary, watch).await?;
