@@ -185,7 +185,7 @@ async fn refresh(inner: &Inner) -> Result<Option<Streaming<NodeMap>>, Error> {
 pub(crate) async fn refresh_loop(inner: Weak<Inner>, hints: Arc<Notify>) {
     // Run the first refresh early, so that all but the shortest-lived clients subscribe to node changes.
     let mut changes: Option<Streaming<NodeMap>> = None;
-    let mut interval: _ = MIN_INTERVAL;
+    let mut interval = MIN_INTERVAL;
     let mut probe: Option<JoinHandle<()>> = None;
     loop {
         let change = async {

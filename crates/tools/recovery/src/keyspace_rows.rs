@@ -32,12 +32,12 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
     registry.last_id = map.iter().map(|keyspace| keyspace.id).fold(registry.last_id, u32::max);
     // Clients may hold the ids of keyspaces that no survivor knows.
     registry.skip_ids(plan.new_cluster.0);
-    let old = registry.standby.take();
+    let old_standby = registry.standby.take();
     // The map may be newer than the catalog. Rows may be lost, so no snapshot equals a backup any more, and the next
     // follower compares everything, because the cluster has a new id.
     registry.standby = match map.standby().filter(|fence| !fence.is_stop) {
         Some(fence) => {
-            let Standby { version, progress, .. } = old.unwrap_or_default();
+            let Standby { version, progress, .. } = old_standby.unwrap_or_default();
             let progress = Progress { backup: None, consistent_at: None, ..progress };
             Some(Standby {
                 version: version + 1,
@@ -47,7 +47,7 @@ pub fn rebuild(old: &Catalog, plan: &Plan) -> Vec<CatalogRow> {
                 ..Standby::default()
             })
         }
-        None => old.map(|old| Standby { phase: Phase::Promoted, ..old }),
+        None => old_standby.map(|old| Standby { phase: Phase::Promoted, ..old }),
     };
     // Writes stay stopped, because a standby may have taken over.
     registry.write_stop = map.standby().filter(|fence| fence.is_stop);

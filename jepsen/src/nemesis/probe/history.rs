@@ -114,7 +114,7 @@ impl Nemesis {
         let gateway = self.cluster.plain_client(late, REQUEST_TIMEOUT * 2).await?;
         let held = Held::at(self, "write.timestamped", &[late])?;
         let keys: Vec<Bytes> = (0..BURST).map(|n| format!("{}{n}", fixture.stays).into()).collect();
-        let mut puts: _ = JoinSet::new();
+        let mut puts = JoinSet::new();
         for key in keys.clone() {
             let gateway = gateway.clone();
             // The read below checks the outcome.

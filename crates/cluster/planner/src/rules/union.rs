@@ -78,7 +78,7 @@ fn predict(cluster: &Cluster, routes: &[&Route], target: &Group) -> Option<(Shif
             }
         }
         shift.add(&source.members, source.leader?, torn - work);
-        added += work + torn;
+        added = added + work + torn;
         apply += source.record.apply.percent? as f64 * (work + torn).writes / source.work?.writes.max(1.0);
     }
     let writes = (target.work? + added).writes;

@@ -39,7 +39,7 @@ pub(super) async fn put_all(call: &Call, request: &pb::TxnRequest) -> Result<Opt
         Mutation { key: stored_key(&put.key), update: TxnUpdate::Atomic(Box::new(op)) }
     };
     let mutations: Vec<_> = puts.into_iter().map(mutation).collect();
-    let reads: _ = ReadSet::default();
+    let reads = ReadSet::default();
     // An atomic operation is slightly larger than a plain put, so a Txn that is too large here may still fit the
     // general path.
     if limits.check_txn(&mutations, &reads).is_err() {

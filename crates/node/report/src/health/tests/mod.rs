@@ -140,7 +140,7 @@ fn check(verdict: Verdict, table: &[(Observation, &[ProblemKind], &str)]) {
     for (row, (observed, kinds, part)) in table.iter().enumerate() {
         let health = assess(observed);
         let found: Vec<_> = health.problems.iter().map(|one| one.kind).collect();
-        let text: _ = format!("{health:?}");
+        let text = format!("{health:?}");
         assert_eq!((health.verdict, &found[..]), (verdict, *kinds), "row {row}: {text}");
         assert_eq!(text.contains(part.trim_start_matches('!')), !part.starts_with('!'), "row {row}, {part}: {text}");
     }

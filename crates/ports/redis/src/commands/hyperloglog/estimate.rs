@@ -45,7 +45,7 @@ fn sigma(mut x: f64) -> f64 {
         x *= x;
         previous = sum;
         sum += x * weight;
-        weight = 2.0 * weight;
+        weight *= 2.0;
     }
     sum
 }
@@ -57,8 +57,8 @@ fn tau(mut x: f64) -> f64 {
     while sum != previous {
         x = x.sqrt();
         previous = sum;
-        sum = sum - (1.0 - x) * (1.0 - x) * weight;
-        weight = weight / 2.0;
+        sum -= (1.0 - x) * (1.0 - x) * weight;
+        weight /= 2.0;
     }
     sum / 3.0
 }

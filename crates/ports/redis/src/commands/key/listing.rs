@@ -128,7 +128,7 @@ async fn next_names(
         let Some(range) = rest.take_if(|_| count > 0) else { break };
         let (names, next) = db.names(range, count).await?;
         *rest = next;
-        count = count - names.len();
+        count -= names.len();
         for name in names {
             let name = db.whole_name(name).await?;
             if pattern.matches(&name).await {

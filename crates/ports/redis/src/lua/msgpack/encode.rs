@@ -67,7 +67,7 @@ impl Encoder<'_> {
     fn sized(&mut self, mut marker: u8, mut width: usize, magnitude: u64, bits: u64) {
         while width < 8 && magnitude >> (8 * width) != 0 {
             marker += 1;
-            width = width * 2;
+            width *= 2;
         }
         self.bytes.push(marker);
         self.bytes.extend_from_slice(&bits.to_be_bytes()[8 - width..]);

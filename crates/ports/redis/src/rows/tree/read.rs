@@ -174,7 +174,7 @@ impl Tree {
                     return Ok(Some(key.slice(top.prefix.len()..)));
                 }
                 rest = next;
-                skip = skip - keys.len();
+                skip -= keys.len();
             }
             if part.live.is_some_and(|live| live != (before - skip) as u64) {
                 return Err(damaged());

@@ -140,10 +140,7 @@ proptest! {
 #[test]
 fn keyspace_rows_have_golden_bytes() {
     use drover_catalog::keyspace::{Keyspace, KeyspaceRecord, KeyspaceState, Registry};
-    let mut registry = Registry::default();
-    registry.version = CatalogVersion(5);
-    registry.last_id = 2;
-    registry.bootstrap_pending = true;
+    let registry = Registry { version: CatalogVersion(5), last_id: 2, bootstrap_pending: true, ..Registry::default() };
     let mut record = KeyspaceRecord::new(Keyspace::new(2, "a".to_owned(), Some("p".into()), KeyspaceState::Paused));
     record.options.max_bytes_per_second = 9;
     record.holds_gc = true;
