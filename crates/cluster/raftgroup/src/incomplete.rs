@@ -32,7 +32,8 @@ pub(crate) async fn find(parts: &mut GroupParts) -> io::Result<Vec<u64>> {
             if let drover_rafttypes::Payload::Membership(later) = &entry.payload {
                 is_sole_voter = later.voter_ids().eq([parts.node.0]);
             }
-            let (Some(id), fsm) = (table::named_by(&entry), parts.fsm.clone()) else { continue };
+            let Some(id) = table::named_by(&entry) else { continue };
+            let fsm = parts.fsm.clone();
             if !blocking::aside(move || fsm.tables().check(id)).await.map_err(io::Error::other)?? {
                 found.push(entry.log_id.index);
             }

@@ -172,9 +172,16 @@ impl Coordinator {
         loop {
             let interval = Interval::all();
             let limits = ScanLimits::default();
-            let [reverse, keys_only, prefixes_only, count_only] = [false; 4];
-            let scan =
-                ScanPageRequest { interval, reverse, keys_only, prefixes_only, count_only, limits, cursor, options };
+            let scan = ScanPageRequest {
+                interval,
+                reverse: false,
+                keys_only: false,
+                prefixes_only: false,
+                count_only: false,
+                limits,
+                cursor,
+                options,
+            };
             let page = self.call_on_rows(op::request::scan(scan), deadline).await?;
             let decoded = page.entries.iter().map(|entry| decode(&entry.key, &entry.version.value));
             rows.extend(decoded.collect::<Result<Rows, _>>()?);

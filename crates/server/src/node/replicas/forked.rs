@@ -89,7 +89,8 @@ impl Replicas {
         if self.compare(GroupId::DEFAULT).await.is_none() {
             return false;
         }
-        let (Some(check), untrusted) = (self.fork_check(group), Arc::clone(&self.parts.untrusted)) else { return true };
+        let Some(check) = self.fork_check(group) else { return true };
+        let untrusted = Arc::clone(&self.parts.untrusted);
         let is_suspect = check.has_forked_sibling()
             || aside(move || !untrusted.forks().is_empty()).await
             || self.parts.nodes.all().await.iter().any(|node| node.is_outdated || !node.forks.is_empty());

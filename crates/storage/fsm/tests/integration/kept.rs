@@ -135,8 +135,14 @@ async fn history_moves_with_its_range() {
         source.move_step(step).await;
     }
     assert_eq!(*source.handle.store().kept(), KeptHistory::from_iter([(interval("e", ""), ts(30))]));
-    let [floor_ts, history_start, txn_horizon, record_horizon] = [ts(40); 4];
-    let terms = Activation { route, acquired_version: version, floor_ts, history_start, txn_horizon, record_horizon };
+    let terms = Activation {
+        route,
+        acquired_version: version,
+        floor_ts: ts(40),
+        history_start: ts(40),
+        txn_horizon: ts(40),
+        record_horizon: ts(40),
+    };
     target.move_step(MoveStep::Activate(terms)).await;
     assert_eq!(target.oldest(["c", "d"]), [40, 20]);
 

@@ -174,7 +174,9 @@ fn a_standby_follows_its_history_and_its_successor_and_stops_for_any_other() {
     for (names, applied, expected) in cases {
         assert_eq!(followed(names, applied, None), expected, "{names}");
     }
-    let [cluster, old, new] = [CLUSTER.to_string(), HistoryId([1; 16]).to_string(), HistoryId([2; 16]).to_string()];
+    let cluster = CLUSTER.to_string();
+    let old = HistoryId([1; 16]).to_string();
+    let new = HistoryId([2; 16]).to_string();
     assert_eq!([cluster, old, new].map(|source| followed("uf", 0, Some(&source))), [stopped, "u0", "f1"]);
 
     // The repository was lost with the site.
