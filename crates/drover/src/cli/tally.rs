@@ -29,6 +29,9 @@ pub fn lines(tally: &Tally, notation: Notation) -> impl Iterator<Item = String> 
 
 /// The indented line of an outcome that occurred `count` times.
 pub fn line(count: u64, outcome: &str, examples: Vec<String>) -> String {
+    if examples.is_empty() {
+        return format!("  {count} {outcome}");
+    }
     let more = if count > examples.len() as u64 { ", ..." } else { "" };
     format!("  {count} {outcome}: {}{more}", examples.join(", "))
 }

@@ -15,12 +15,17 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 
 use crate::format::block::between;
 use crate::plan::locate;
+use crate::plan::spans::MIN_SAMPLE_ROWS;
 use crate::{Cursor, Keyspace, Row, Settings};
 
 /// Unlike [`crate::Result`], it has the client's error, so that callers can test the reason.
 type Result<T> = std::result::Result<T, Error>;
 
 const PAGE_BYTES: u64 = 2 << 20;
+/// A sample of changes ends after this many pages with fewer than [`SPARSE_PAGE_ROWS`]. Finding a few changes among many
+/// rows takes as long as copying them.
+const MAX_SPARSE_PAGES: usize = 4;
+const SPARSE_PAGE_ROWS: usize = 64;
 const ADOPTION_POLL: Duration = Duration::from_millis(100);
 /// The pauses between attempts. Each attempt has the client's whole deadline.
 const BACKOFF_MS: [u64; 7] = [50, 200, 500, 1_000, 2_000, 4_000, 8_000];
@@ -99,13 +104,17 @@ pub trait Cluster: Send + Sync {
     async fn set_hold(&self, only: &[&str], name: &str, at: Option<Timestamp>, lease: Duration) -> Result<Timestamp>;
     /// Extends a lease, and returns whether the hold exists.
     async fn renew_hold(&self, name: &str, lease: Duration) -> Result<bool>;
-    /// Renews a hold again and again. Returns when it is gone.
+    /// Keeps renewing a hold. Returns when the hold no longer exists.
     async fn keep_hold(&self, name: &str, lease: Duration);
     /// Raises a hold, replaces its lease, and returns whether it exists.
     async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool>;
     async fn release_hold(&self, name: &str) -> Result<()>;
     /// Pages of rows, by ascending key and then descending timestamp.
     fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>>>;
+    /// The first rows of `read`: at least `bytes` and a few rows, unless there are no more or they are sparse changes.
+    async fn sample(&self, read: Read, bytes: usize) -> Result<Vec<Row>>;
+    /// The highest live key of an interval.
+    async fn last_key(&self, interval: &Interval, at: Timestamp) -> Result<Option<Bytes>>;
     /// Fails if the caller cannot read `interval`.
     async fn probe(&self, interval: &Interval) -> Result<()>;
     /// The number of live keys.
@@ -167,6 +176,31 @@ impl Connection {
 
     pub(crate) async fn record_descent(&self, ancestors: &[Ancestor], ranges: &[(String, Interval)]) -> Result<()> {
         retry!(self.client.record_descent(ancestors, ranges, &self.actor))
+    }
+
+    fn pages(&self, read: Read, page_bytes: u64) -> BoxStream<'static, Result<Vec<Row>>> {
+        let Read { interval, at, since, after, with_markers } = read;
+        if let Some(since) = since {
+            let mut query = ChangesQuery::new(interval, since, at).page(0, page_bytes);
+            query.with_revert_markers = with_markers;
+            if let Some(after) = after {
+                query = query.resume(ChangesCursor::new(after.key, after.commit_ts));
+            }
+            let pages = stream::try_unfold(self.client.changes(query), |mut changes| async move {
+                let page = retry!(changes.next_page())?;
+                Ok(page.map(|page| (page.changes.into_iter().map(changed_row).collect(), changes)))
+            });
+            return pages.boxed();
+        }
+        let start = after.map_or_else(|| interval.start().clone(), |after| [&after.key[..], &[0]].concat().into());
+        // The cursor may be at the last possible key.
+        let Ok(rest) = Interval::new(start, interval.end().clone()) else { return stream::empty().boxed() };
+        let scan = self.client.scan(ScanQuery::new(rest).at(at).page(0, page_bytes));
+        let pages = stream::try_unfold(scan, |mut scan| async move {
+            let page = retry!(scan.next_page())?;
+            Ok(page.map(|page| (page.entries.into_iter().map(live_row).collect(), scan)))
+        });
+        pages.boxed()
     }
 
     async fn try_change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()> {
@@ -303,28 +337,34 @@ impl Cluster for Connection {
         retry!(self.client.release_hold(name, &self.actor)).map(drop)
     }
 
-    fn read(&self, Read { interval, at, since, after, with_markers }: Read) -> BoxStream<'static, Result<Vec<Row>>> {
-        if let Some(since) = since {
-            let mut query = ChangesQuery::new(interval, since, at).page(0, PAGE_BYTES);
-            query.with_revert_markers = with_markers;
-            if let Some(after) = after {
-                query = query.resume(ChangesCursor::new(after.key, after.commit_ts));
-            }
-            let pages = stream::try_unfold(self.client.changes(query), |mut changes| async move {
-                let page = retry!(changes.next_page())?;
-                Ok(page.map(|page| (page.changes.into_iter().map(changed_row).collect(), changes)))
-            });
-            return pages.boxed();
+    fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>>> {
+        self.pages(read, PAGE_BYTES)
+    }
+
+    async fn sample(&self, read: Read, bytes: usize) -> Result<Vec<Row>> {
+        let is_changes = read.since.is_some();
+        // A page ends below its limit, so with a limit of `bytes` every sample would need a second request.
+        let mut pages = self.pages(read, (bytes + bytes / 4) as u64);
+        let mut rows = Vec::new();
+        let mut found_bytes = 0;
+        let mut sparse_pages = 0;
+        while (found_bytes < bytes || rows.len() < MIN_SAMPLE_ROWS) && sparse_pages < MAX_SPARSE_PAGES {
+            let Some(page) = pages.try_next().await? else { break };
+            sparse_pages += usize::from(is_changes && page.len() < SPARSE_PAGE_ROWS);
+            found_bytes += page.iter().map(Row::size).sum::<usize>();
+            rows.extend(page);
         }
-        let start = after.map_or_else(|| interval.start().clone(), |after| [&after.key[..], &[0]].concat().into());
-        // The cursor may be at the last possible key.
-        let Ok(rest) = Interval::new(start, interval.end().clone()) else { return stream::empty().boxed() };
-        let scan = self.client.scan(ScanQuery::new(rest).at(at).page(0, PAGE_BYTES));
-        let pages = stream::try_unfold(scan, |mut scan| async move {
-            let page = retry!(scan.next_page())?;
-            Ok(page.map(|page| (page.entries.into_iter().map(live_row).collect(), scan)))
-        });
-        pages.boxed()
+        Ok(rows)
+    }
+
+    async fn last_key(&self, interval: &Interval, at: Timestamp) -> Result<Option<Bytes>> {
+        let mut scan = self.client.scan(ScanQuery::new(interval.clone()).at(at).reverse().keys_only().limit(1));
+        while let Some(page) = retry!(scan.next_page())? {
+            if let Some(entry) = page.entries.first() {
+                return Ok(Some(Bytes::copy_from_slice(&entry.key)));
+            }
+        }
+        Ok(None)
     }
 
     async fn probe(&self, interval: &Interval) -> Result<()> {

@@ -8,6 +8,7 @@ use crate::format::envelope;
 use crate::format::fact::Fact;
 use crate::format::manifest::{self, Manifest};
 use crate::format::part::{self, Part};
+use crate::format::shared::{self, Milestone, SharedJob};
 use crate::plan::pieces::Pieces;
 use crate::plan::standby::Position;
 use crate::{Catalog, Identities, Location, Recipients, Retention};
@@ -51,6 +52,8 @@ pub fn manifests() -> Vec<Vec<u8>> {
 }
 
 pub fn catalog(bytes: &[u8]) -> bool {
+    let _ = SharedJob::decode(&envelope::wrap(shared::KIND, bytes));
+    let _ = serde_json::from_slice::<Vec<Milestone>>(bytes);
     let Ok(facts) = serde_json::from_slice::<Vec<Fact>>(bytes) else { return false };
     let catalog = Catalog::new(facts);
     let needed = catalog.needed(&catalog.retired());

@@ -9,6 +9,7 @@
 //! catalog/            a journal of facts about backups and restores
 //! data/ID/SPAN-N      a part: an index, then compressed blocks of rows
 //! data/ID/manifest    the parts of a complete backup, and the cluster's settings
+//! shared/NAME         the job that the workers with this name run
 //! ```
 //!
 //! A full backup is a scan at one timestamp. An incremental backup has every version since its *parent*. A backup and
@@ -23,7 +24,7 @@
 //!
 //! # Invariants
 //!
-//! - Parts and manifests are never overwritten, so two processes may run one job.
+//! - Parts and manifests are never overwritten, so any number of processes may run one job. See [`Worker`].
 //! - The catalog has the checksum of each manifest, the manifest that of each index, and the index that of each block.
 //! - Dropping any future is as safe as killing the process: the job stays unfinished and can be resumed.
 //! - A restore never deletes a key. Neither it nor a revert overwrites a write that was made after it began.
@@ -55,6 +56,7 @@ mod revert;
 mod runner;
 mod schedule;
 mod settings;
+mod share;
 mod standby;
 #[cfg(test)]
 mod tests;
@@ -81,7 +83,8 @@ pub use progress::{Progress, Status};
 pub use prune::Pruned;
 pub use repair::Repaired;
 pub use repository::{Access, Repository};
-pub use restore::{RestoreOptions, Restored};
-pub use revert::Revert;
+pub use restore::{RestoreOptions, Restored, SharedRestore};
+pub use revert::{Revert, RevertPeriod};
 pub use runner::Runner;
+pub use share::Worker;
 pub use standby::{Applied, Follower, Promoted, ReusedIds, Step};

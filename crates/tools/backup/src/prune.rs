@@ -57,6 +57,10 @@ impl Repository {
             gone.retain(|damage| deleted.iter().any(|id| damage.is_in(id)));
             self.update_damage(&[], &gone).await?;
             self.forget(&catalog.obsolete(self.facts().await?, &deleted)).await?;
+            self.forget_milestones(&catalog).await?;
+            if !pruned.retired.is_empty() || !pruned.deleted.is_empty() {
+                self.delete_shared_jobs(&deleted).await?;
+            }
         }
         Ok(pruned)
     }

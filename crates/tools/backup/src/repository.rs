@@ -19,12 +19,14 @@ use crate::chain::Checked;
 use crate::format::bounds::Opened;
 use crate::format::fact::Fact;
 use crate::format::note::Note;
+use crate::format::shared::{Milestone, SliceId, SliceResult};
 use crate::location::modes;
-use crate::{Catalog, Damage, Error, Id, Identities, Location, Result};
+use crate::{Catalog, Damage, Error, Id, Identities, Location, Result, State};
 
 const NAMESPACE: &str = "catalog";
 const FACTS: Set<Fact> = Set::new("facts");
 const NOTES: Set<Note> = Set::new("notes");
+const MILESTONES: Set<Milestone> = Set::new("milestones");
 const UNDECODABLE: &str = "the catalog, which a newer release may have written,";
 /// Keeps a write below the journal's size limit.
 const WRITE_BYTES: usize = drover_journal::limits::MAX_BATCH_BYTES / 4;
@@ -44,6 +46,13 @@ pub enum Access {
     Create,
     /// Change a repository that exists, but may have lost its catalog.
     Repair,
+}
+
+/// What the workers of a shared restore have finished.
+#[derive(Debug, Default)]
+pub(crate) struct Milestones {
+    pub is_prepared: bool,
+    pub slices: BTreeMap<SliceId, SliceResult>,
 }
 
 /// An open repository. Clones share it.
@@ -176,6 +185,32 @@ impl Repository {
         self.write(notes, |note| NOTES.add(note)).await
     }
 
+    /// Unless `fresh`, the answer is as old as the last read of the catalog.
+    pub(crate) async fn milestones(&self, restore: &Id, fresh: bool) -> Result<Milestones> {
+        let snapshot = if fresh { self.flush().await? } else { self.journal.snapshot() };
+        let all = MILESTONES.members(&snapshot).map_err(|error| self.failed("decode", UNDECODABLE, &error))?;
+        let mut found = Milestones::default();
+        for milestone in all.into_iter().filter(|milestone| milestone.restore() == restore) {
+            match milestone {
+                Milestone::Prepared(_) => found.is_prepared = true,
+                Milestone::Slice { slice, result, .. } => drop(found.slices.insert(slice, result)),
+            }
+        }
+        Ok(found)
+    }
+
+    pub(crate) async fn record_milestone(&self, milestone: Milestone) -> Result<()> {
+        self.write(&[milestone], |milestone| MILESTONES.add(milestone)).await
+    }
+
+    /// Removes the milestones of the restores that have ended in `catalog`.
+    pub(crate) async fn forget_milestones(&self, catalog: &Catalog) -> Result<()> {
+        let mut ended =
+            MILESTONES.members(&self.journal.snapshot()).map_err(|error| self.failed("decode", UNDECODABLE, &error))?;
+        ended.retain(|milestone| catalog.state(milestone.restore()) > Some(State::Unfinished));
+        self.write(&ended, |milestone| MILESTONES.remove(milestone)).await
+    }
+
     pub(crate) async fn update_damage(&self, found: &[Damage], gone: &[Damage]) -> Result<()> {
         let [found, gone] = [found, gone].map(|damage| Vec::from_iter(damage.iter().cloned().map(Note::Damage)));
         self.note(&found).await?;
@@ -226,17 +261,36 @@ impl Repository {
 
     /// Reads a file that must exist, or an extent of it.
     pub(crate) async fn get(&self, path: &Path, extent: Option<Range<u64>>) -> Result<Bytes> {
+        self.get_if_present(path, extent).await?.ok_or_else(|| Damage::new(path, "it is missing").into())
+    }
+
+    /// Reads a file, or an extent of it. The extent may reach past the end of the file.
+    pub(crate) async fn get_if_present(&self, path: &Path, extent: Option<Range<u64>>) -> Result<Option<Bytes>> {
         let options = GetOptions { range: extent.map(Into::into), ..GetOptions::default() };
         let bytes = async { self.objects.get_opts(path, options).await?.bytes().await };
-        bytes.await.map_err(|error| match error {
-            object_store::Error::NotFound { .. } => Damage::new(path, "it is missing").into(),
-            error => self.failed("read", path, &error),
-        })
+        match bytes.await {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(object_store::Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed("read", path, &error)),
+        }
+    }
+
+    pub(crate) async fn exists(&self, path: &Path) -> Result<bool> {
+        match self.objects.head(path).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(self.failed("read", path, &error)),
+        }
     }
 
     /// The files of a backup, with their sizes.
     pub(crate) async fn files(&self, id: &Id) -> Result<BTreeMap<Path, u64>> {
-        let prefix = Path::from(format!("data/{id}"));
+        self.list(&format!("data/{id}")).await
+    }
+
+    /// The files in a directory, with their sizes.
+    pub(crate) async fn list(&self, directory: &str) -> Result<BTreeMap<Path, u64>> {
+        let prefix = Path::from(directory);
         let files = self.objects.list(Some(&prefix)).map_ok(|file| (file.location, file.size));
         files.try_collect().await.map_err(|error| self.failed("list", &prefix, &error))
     }
@@ -258,11 +312,16 @@ impl Repository {
                 _ => Ok(()),
             };
         }
+        self.delete_files(&prefix, files).await
+    }
+
+    /// Deletes some files of a directory, unless they are gone already.
+    pub(crate) async fn delete_files(&self, directory: &str, files: Vec<Path>) -> Result<()> {
         let mut results = self.objects.delete_stream(stream::iter(files).map(Ok).boxed());
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(self.failed("delete", prefix, &error)),
+                Err(error) => return Err(self.failed("delete", directory, &error)),
             }
         }
         Ok(())

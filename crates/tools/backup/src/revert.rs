@@ -23,6 +23,13 @@ const PARALLEL: usize = 4;
 /// How many of the newest audit events are searched for the creation of a keyspace. Deletions can take 5,000.
 const AUDIT_EVENTS: u32 = 6_000;
 
+/// The changes that a [`Revert`] undoes are those after `to`, up to and including `until`.
+#[derive(Debug, Clone, Copy)]
+pub struct RevertPeriod {
+    pub to: Timestamp,
+    pub until: Timestamp,
+}
+
 /// Undoes the changes to a range in `(to, until]`, except on keys that have changed again since.
 ///
 /// Its only state is in the history. Hold the snapshot at `to`, or it fails once that is collected.
@@ -40,12 +47,8 @@ pub struct Revert {
 impl Revert {
     /// Defines a revert in the keyspace of `client`. Refuses a served keyspace, even a detached one, and one that
     /// is not known to have existed at `to`.
-    pub async fn new(
-        client: &Client,
-        range: Interval,
-        (to, until): (Timestamp, Timestamp),
-        existing: Existing,
-    ) -> Result<Self> {
+    pub async fn new(client: &Client, range: Interval, period: RevertPeriod, existing: Existing) -> Result<Self> {
+        let RevertPeriod { to, until } = period;
         let now = client.now().await?;
         if to.max(until) > now {
             let [later, now] = [to.max(until), now].map(dated);

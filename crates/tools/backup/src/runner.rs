@@ -8,7 +8,9 @@ use tokio::time::Instant;
 
 use crate::format::fact::Fact;
 use crate::format::part::Sizes;
+use crate::format::shared::SliceId;
 use crate::plan::fit::Fit;
+use crate::share::Share;
 use crate::{Cluster, Existing, Id, Progress, Recipients, Repository, Result};
 
 /// Runs one backup or restore. After an error, [`Runner::progress`] names the job to resume, if there is one.
@@ -19,6 +21,8 @@ pub struct Runner {
     pub(crate) progress: Progress,
     pub(crate) parallel: Option<usize>,
     pub(crate) sizes: Sizes,
+    /// The size to aim for in a span of a backup and in a slice of a shared restore.
+    pub(crate) span_bytes: usize,
     /// Whether blocks record their longest key and value.
     pub(crate) records_longest: bool,
     pub(crate) merge_bytes: usize,
@@ -31,8 +35,14 @@ pub struct Runner {
     pub(crate) with_tokens: bool,
     pub(crate) every: Option<Duration>,
     pub(crate) precedes_stop: bool,
+    /// Set if it is one of several workers.
+    pub(crate) share: Option<Share>,
+    /// The slice of a shared restore that it writes.
+    pub(crate) slice: Option<SliceId>,
+    /// How long a worker waits for another one before it does that one's work.
+    pub(crate) takeover_delay: Duration,
     bytes_per_second: u64,
-    /// When the bytes so far are paid for.
+    /// When the rate limit allows more bytes.
     paced_until: Arc<Mutex<Instant>>,
 }
 
@@ -44,6 +54,7 @@ impl Runner {
             progress: Progress::default(),
             parallel: None,
             sizes: Sizes { block_bytes: 512 << 10, part_bytes: 16 << 20 },
+            span_bytes: 16 << 20,
             records_longest: false,
             merge_bytes: 96 << 20,
             batch_rows: 1_024,
@@ -54,6 +65,9 @@ impl Runner {
             with_tokens: false,
             every: None,
             precedes_stop: false,
+            share: None,
+            slice: None,
+            takeover_delay: Duration::from_secs(20),
             bytes_per_second: 0,
             paced_until: Arc::new(Mutex::new(Instant::now())),
         }

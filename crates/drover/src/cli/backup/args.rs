@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use drover_backup::{Id, MAX_HOLD};
+use drover_backup::{Id, MAX_HOLD, Worker};
 use drover_catalog::LastBackup;
 use drover_client::Timestamp;
 
 use super::keys::{IdentityArgs, RecipientArgs};
 use crate::cli::notation::{RangeArgs, parse_period, parse_time};
-use crate::cli::scope;
+use crate::cli::{UsageError, scope};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -57,12 +57,34 @@ pub struct RepositoryArgs {
 
 #[derive(Debug, Args)]
 pub struct SpeedArgs {
-    /// Ranges to back up [default: 4], or transactions to restore [default: up to 16 per group], at once
+    /// Ranges to back up [default: one per core, 4 to 16], or transactions to restore [default: up to 16 per group], at once
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
     /// Maximum uncompressed bytes per second, such as 20MiB; 0 for no limit
     #[arg(long, value_name = "BYTES", default_value = "0", value_parser = crate::cli::notation::parse_rate)]
     pub max_rate: ByteSize,
+}
+
+#[derive(Debug, Args)]
+pub struct ShareArgs {
+    /// Share the work with the other processes that use this name; each new job needs a new name
+    #[arg(long, value_name = "NAME", value_parser = parse_share, conflicts_with = "resume")]
+    #[arg(requires_all = ["worker", "workers"])]
+    pub share: Option<Id>,
+    /// The number of this process, from 0
+    #[arg(long, value_name = "I", requires = "share")]
+    pub worker: Option<u32>,
+    /// How many processes share the work
+    #[arg(long, value_name = "N", requires = "share", value_parser = value_parser!(u32).range(1..=64))]
+    pub workers: Option<u32>,
+}
+
+impl ShareArgs {
+    /// Returns `None` if the process works alone.
+    pub fn load(&self) -> Result<Option<Worker>, UsageError> {
+        let Self { share: Some(name), worker: Some(index), workers: Some(count) } = self else { return Ok(None) };
+        Worker::new(name.clone(), *index, *count).map(Some).map_err(|error| UsageError(error.to_string()))
+    }
 }
 
 #[derive(Debug, Args)]
@@ -109,6 +131,8 @@ pub struct CreateArgs {
     pub recipients: RecipientArgs,
     #[command(flatten)]
     pub speed: SpeedArgs,
+    #[command(flatten)]
+    pub sharing: ShareArgs,
 }
 
 #[derive(Debug, Args)]
@@ -183,7 +207,7 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with = "missing_only")]
     pub overwrite: bool,
     /// Show what would be restored, and write nothing
-    #[arg(long, conflicts_with = "resume")]
+    #[arg(long, conflicts_with_all = ["resume", "share"])]
     pub dry_run: bool,
     #[command(flatten)]
     pub identities: IdentityArgs,
@@ -197,10 +221,16 @@ pub struct RestoreArgs {
     #[arg(long)]
     pub resume: bool,
     /// Write nothing to the repository; a concurrent prune can then make the restore fail
-    #[arg(long)]
+    #[arg(long, conflicts_with = "share")]
     pub read_only: bool,
     #[command(flatten)]
     pub speed: SpeedArgs,
+    #[command(flatten)]
+    pub sharing: ShareArgs,
+}
+
+fn parse_share(text: &str) -> Result<Id, String> {
+    text.parse().map_err(|_| "a name has 1 to 64 letters, digits and hyphens".to_owned())
 }
 
 fn parse_label(text: &str) -> Result<String, String> {

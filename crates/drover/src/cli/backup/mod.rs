@@ -19,11 +19,11 @@ mod status;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use args::{BackupArgs, CreateArgs, PruneArgs, RepositoryArgs, SpeedArgs};
+use args::{BackupArgs, CreateArgs, PruneArgs, RepositoryArgs, ShareArgs, SpeedArgs};
 pub use args::{Command, RestoreArgs, parse_lease};
 use drover_backup::{
-    Access, Cluster, Connection, CreateOptions, Error, Existing, Id, Identities, Location, Progress, Repository,
-    RestoreOptions, Retention, Runner, Tally,
+    Access, Catalog, Cluster, Connection, CreateOptions, Error, Existing, Id, Identities, Location, Progress,
+    Repository, RestoreOptions, Restored, Retention, Runner, SharedRestore, Tally,
 };
 use drover_client::Reason;
 pub use job::quoted;
@@ -133,6 +133,7 @@ async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyho
     let range = args.range.interval(global.notation())?;
     let hold = args.hold.unwrap_or(CreateOptions::default().hold);
     let mut options = CreateOptions { keyspace, range, incremental: args.incremental, at: args.at, hold };
+    let worker = args.sharing.load()?;
     let recipients = args.recipients.load()?;
     let keys: String = recipients.names().iter().map(|name| format!(" --recipient {name}")).collect();
     let access = if args.incremental || args.resume.is_some() { Access::Write } else { Access::Create };
@@ -142,21 +143,27 @@ async fn create(global: &Global, args: CreateArgs, output: &mut Output) -> anyho
         runner.inherit_hold(&mut options).await.map_err(classify)?;
     }
     let work = async {
-        match &args.resume {
-            Some(id) => runner.resume(id, options.hold).await,
-            None => runner.create_without_gap(&options, |note| notice(&note)).await,
+        match (&args.resume, worker) {
+            (Some(id), _) => runner.resume(id, options.hold).await,
+            (None, Some(worker)) => runner.create_shared(worker, &options, |note| notice(&note)).await,
+            (None, None) => runner.create_without_gap(&options, |note| notice(&note)).await,
         }
     };
     let advice = |id: &Id| {
         let label = args.take.label.as_ref().map(|label| format!(" --label {label}")).unwrap_or_default();
         let rest = format!("--resume {id} --hold {}s{keys}{label}", options.hold.as_secs());
         let command = job::command(global, "backup create", &args.repository, &args.speed, &rest);
-        format!("backup {id} is unfinished; continue it with `{command}`")
+        format!("backup {id} is unfinished; {} `{command}`", how_to_continue(&args.sharing))
     };
     let created = job::run(runner.progress(), Unit::Spans, work, advice).await?;
     status::announce(&runner, &created, &args.take, None).await;
     close(repository).await;
     Ok(report::created(global, &created, output)?)
+}
+
+/// The words before the command that resumes a job.
+fn how_to_continue(sharing: &ShareArgs) -> &'static str {
+    if sharing.share.is_some() { "repeat this command, or continue in one process with" } else { "continue it with" }
 }
 
 pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) -> anyhow::Result<Exit> {
@@ -175,6 +182,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         settings: args.with_settings,
         resume: args.resume,
     };
+    let worker = args.sharing.load()?;
     let identities = args.identities.load()?;
     let access = if args.read_only || args.dry_run { Access::Read } else { Access::Write };
     let (repository, cluster) = args.repository.connect(global, access).await?;
@@ -191,14 +199,37 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
         false => {
             let rest = format!("{id} --resume{}", args.identities.flags());
             let command = job::command(global, "restore", &args.repository, &args.speed, &rest);
-            format!("restore {id} is unfinished, and some rows may be written; continue it with `{command}`")
+            format!(
+                "restore {id} is unfinished, and some rows may be written; {} `{command}`",
+                how_to_continue(&args.sharing)
+            )
         }
     };
-    let restored = match args.dry_run {
-        true => with_bar(runner.progress(), Unit::Bytes, runner.preview_restore(&options)).await.map_err(classify)?,
-        false => job::run(runner.progress(), Unit::Bytes, runner.restore(&options), advice).await?,
+    let progress = runner.progress();
+    let restored = match worker {
+        Some(worker) => job::run(progress, Unit::Bytes, runner.restore_shared(worker, &options), advice).await?,
+        None if args.dry_run => {
+            let restored = with_bar(progress, Unit::Bytes, runner.preview_restore(&options)).await;
+            SharedRestore::Completed(Box::new(restored.map_err(classify)?))
+        }
+        None => {
+            let restored = job::run(progress, Unit::Bytes, runner.restore(&options), advice).await?;
+            SharedRestore::Completed(Box::new(restored))
+        }
     };
     close(repository).await;
+    match restored {
+        SharedRestore::Completed(restored) => {
+            warn_of_omissions(&catalog, &options, &restored)?;
+            report::restored(global, &restored, args.dry_run, output)?;
+        }
+        SharedRestore::CompletedElsewhere(id) => report::restored_elsewhere(global, &id, output)?,
+    }
+    Ok(Exit::Done)
+}
+
+/// Warns of what the operator may have expected from a restore, but did not get.
+fn warn_of_omissions(catalog: &Catalog, options: &RestoreOptions, restored: &Restored) -> anyhow::Result<()> {
     let source = &catalog.backup(&restored.job.backup).map_err(classify)?.job;
     let is_default_range = options.id.is_none() && !options.resume && options.range.is_none();
     let related = || catalog.complete().filter(|other| other.job.same_lineage(source) || !source.is_whole());
@@ -224,8 +255,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
     if restored.tally == Tally::default() && restored.warnings.is_empty() {
         notice("warning: the backup has no keys in this range at that time; check the range, the id and --at");
     }
-    report::restored(global, &restored, args.dry_run, output)?;
-    Ok(Exit::Done)
+    Ok(())
 }
 
 async fn verify(

@@ -5,7 +5,7 @@ use std::io;
 
 use bytesize::ByteSize;
 use drover_backup::{
-    Backup, Catalog, Created, Damage, Pruned, Repaired, Restore, RestoreJob, Restored, State, Verified,
+    Backup, Catalog, Created, Damage, Id, Pruned, Repaired, Restore, RestoreJob, Restored, State, Verified,
 };
 use drover_client::{Interval, Timestamp};
 use serde_json::{Value, json};
@@ -235,6 +235,14 @@ pub fn restored(
         output.line(&format!("users, roles and balance policy {restored}; tokens need --with-tokens"))?;
     }
     Ok(())
+}
+
+/// The result of a worker that did not take the last step of a shared restore itself.
+pub fn restored_elsewhere(global: &Global, id: &Id, output: &mut Output) -> io::Result<()> {
+    if global.json {
+        return output.json(&json!({ "id": id, "state": State::Complete.name() }));
+    }
+    output.line(&format!("restore {id} is complete; another worker or an earlier run finished it"))
 }
 
 pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io::Result<()> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use drover_backup::{Existing, Progress, Revert, Tally};
+use drover_backup::{Existing, Progress, Revert, RevertPeriod, Tally};
 use drover_client::{Client, HoldKeeper, Interval, Reason, Timestamp};
 use futures::TryFutureExt;
 use indicatif::ProgressBar;
@@ -251,8 +251,9 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> Result<Exi
     let now = client.now().await?;
     let [to, until] = [args.to, args.until].map(|moment| moment.map_or(now, |moment| moment.resolve(now)));
     let existing = if args.missing_only { Existing::Keep } else { Existing::Overwrite };
-    let revert =
-        Revert::new(&client, interval.clone(), (to, until), existing).await.map_err(|error| explain(to, error))?;
+    let revert = Revert::new(&client, interval.clone(), RevertPeriod { to, until }, existing)
+        .await
+        .map_err(|error| explain(to, error))?;
     let revert = revert.undo(args.undo.is_some());
     let earlier = args.resume.or(args.undo);
     let job = Job { global, args, client, interval, to, until, began: earlier.unwrap_or(now), revert };

@@ -7,6 +7,7 @@ use drover_client::Timestamp;
 
 use super::{CreateOptions, Created, MAX_HOLD, MIN_LEASE};
 use crate::plan::create::{can_extend, discontinuity, lost_snapshot};
+use crate::share::Stage;
 use crate::{BackupJob, Error, Holds, Result, Runner};
 
 impl Runner {
@@ -27,11 +28,17 @@ impl Runner {
     /// backup taken, and calls `note` if the chain cannot be closed.
     pub async fn create_without_gap(&self, options: &CreateOptions, note: impl Fn(String)) -> Result<Created> {
         let previous = if options.incremental { None } else { self.previous(options).await? };
-        let Some((previous, holds)) = previous else { return self.create(options).await };
+        // Check the stage after reading `previous`, which may be the shared backup itself if this worker is late.
+        let has_begun = self.has_begun(Stage::Backup).await?;
+        let Some((previous, holds)) = previous.filter(|_| !has_begun) else {
+            return self.create_stage(Stage::Backup, options).await;
+        };
         // Include tokens if the previous backup did, or a standby would keep the old ones. This needs recipients,
         // because a plaintext backup with tokens is refused.
         let runner = self.clone().with_tokens(self.with_tokens || (previous.tokens && !self.recipients.is_empty()));
-        if can_extend(&previous, &holds) && options.at.is_none_or(|at| previous.at < at) {
+        // Another worker may have closed the chain since `holds` was read.
+        let can_close = can_extend(&previous, &holds) || self.has_begun(Stage::Closing).await?;
+        if can_close && options.at.is_none_or(|at| previous.at < at) {
             let why = match runner.close_and_create(&previous, options, &note).await? {
                 Ok(created) => return Ok(created),
                 Err(why) => why,
@@ -39,7 +46,7 @@ impl Runner {
             let id = previous.id;
             note(format!("warning: {why}, so the moments between backup {id} and this one cannot be restored"));
         }
-        runner.create(options).await
+        runner.create_stage(Stage::Backup, options).await
     }
 
     /// The inner error says why a gap is unavoidable. The caller then still has to take the backup.
@@ -54,11 +61,12 @@ impl Runner {
             return Ok(Err(why));
         }
         let first = CreateOptions { hold: options.hold.max(MIN_LEASE), ..options.clone() };
-        let error = match self.create(&CreateOptions { incremental: true, ..first.clone() }).await {
+        let error = match self.create_stage(Stage::Closing, &CreateOptions { incremental: true, ..first.clone() }).await
+        {
             Ok(closed) => {
                 let BackupJob { id, at, .. } = closed.backup.job;
                 let full = CreateOptions { at: Some(at), ..options.clone() };
-                return Ok(Ok(Created { closing: Some(id), ..self.create(&full).await? }));
+                return Ok(Ok(Created { closing: Some(id), ..self.create_stage(Stage::Backup, &full).await? }));
             }
             Err(error) => error,
         };
@@ -70,7 +78,7 @@ impl Runner {
         // The old chain cannot be extended, so start a new chain where it ends. Start one tick later, so that the new
         // chain sorts after the old one.
         let start = Timestamp::from_raw(open.at.raw() + 1);
-        let full = match self.create(&CreateOptions { at: Some(start), ..first }).await {
+        let full = match self.create_stage(Stage::NewChain, &CreateOptions { at: Some(start), ..first }).await {
             Ok(full) => full,
             Err(error) => return Ok(Err(error.ends_chain()?)),
         };
@@ -78,7 +86,7 @@ impl Runner {
         if options.at == Some(start) {
             return Ok(Ok(full));
         }
-        self.create(&CreateOptions { incremental: true, ..options.clone() }).await.map(Ok)
+        self.create_stage(Stage::Backup, &CreateOptions { incremental: true, ..options.clone() }).await.map(Ok)
     }
 
     /// The newest backup in the series of `options`.

@@ -1,6 +1,6 @@
 //! Takes a backup: hold the history, record the job, copy the spans, write the manifest, record the end.
 //!
-//! The job fixes the snapshot and divides the keys into *spans* at route boundaries. Spans are copied in parallel, each
+//! The job fixes the snapshot and divides the keys into *spans*, by routes and size. Spans are copied in parallel, each
 //! into a sequence of parts. The stored parts are the only record of progress, so a new backup and a resumed one run
 //! the same code.
 //!
@@ -10,14 +10,18 @@
 //! - A stored part stays. If another runner stores it first, the copy continues from the end of that part.
 
 mod by_hand;
+mod divide;
+mod shared;
 mod span;
 
+use std::num::NonZero;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use drover_client::{End, Interval, Reason, Timestamp};
+use drover_client::{Interval, Reason, Timestamp};
 use futures::{StreamExt, TryStreamExt, stream};
 
+use self::divide::Clusters;
 use crate::chain::part_files;
 use crate::error::refuse;
 use crate::format::bounds::BoundsKey;
@@ -30,7 +34,9 @@ use crate::{Backup, BackupJob, Catalog, Damage, Error, Id, Read, Result, Runner,
 pub const MAX_HOLD: Duration = Duration::from_secs(366 * 86_400);
 /// The shortest lease of a running backup.
 const MIN_LEASE: Duration = Duration::from_secs(300);
-const DEFAULT_PARALLEL: usize = 4;
+/// By default, a backup copies one span for each core at once, within these limits. Each takes about 40 MiB.
+const MIN_PARALLEL: usize = 4;
+const MAX_PARALLEL: usize = 16;
 
 /// What to back up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,9 +72,19 @@ impl Runner {
     /// Takes a new backup. An incremental one includes the tokens if its parent does.
     pub async fn create(&self, options: &CreateOptions) -> Result<Created> {
         self.progress.update(|status| *status = Status::default());
+        let job = self.define_backup(options).await?;
+        let recorded = self.repository.record(&[Fact::Begun(job.stored())]).await;
+        self.release_hold_on_error(&job.id, recorded).await?;
+        self.set_resumable(Some(&job.id));
+        self.resume(&job.id, options.hold).await
+    }
+
+    /// Chooses the snapshot, the parent and the spans of a new backup, and takes its hold. Records nothing.
+    async fn define_backup(&self, options: &CreateOptions) -> Result<BackupJob> {
         let is_stopped = self.check_not_standby().await?;
         self.check_token_backup(options).await?;
-        // In this order, a backup that completes meanwhile does not seem to have left no hold.
+        // Read the holds first. A backup that completes between the two reads has released the hold of its parent, which
+        // an older catalog would still choose.
         let holds = self.cluster.holds().await?;
         let catalog = self.repository.catalog().await?;
         let now = self.cluster.now().await?;
@@ -87,22 +103,25 @@ impl Runner {
         {
             return Err(Error::BrokenChain(damage));
         }
-        // A standby would otherwise keep the old tokens. The repository may ask for them, because only the caller's
-        // recipients can read them.
+        // Include tokens if the parent does, or a standby would keep the old ones. A forged parent gains nothing by
+        // this, because only the caller's recipients can decrypt them.
         job.tokens |= parent.is_some_and(|parent| parent.tokens);
-        // A cluster whose writes are stopped chooses no snapshot, not even for a hold.
-        let id = job.id.clone();
+        // A cluster whose writes are stopped issues no snapshots, so the hold needs an explicit timestamp there.
         let from = parent.map(|parent| parent.at).or(options.at).or(is_stopped.then_some(now));
         let held = self.set_hold(&job, from).await?;
         job.at = if parent.is_some() { at } else { held };
         job.parent = parent.map(|parent| parent.id.clone());
-        if let Err(error) = self.begin(job, parent).await {
+        let added = self.add_spans(&mut job, parent).await;
+        self.release_hold_on_error(&job.id, added).await?;
+        Ok(job)
+    }
+
+    async fn release_hold_on_error(&self, id: &Id, result: Result<()>) -> Result<()> {
+        if result.is_err() {
             // If this fails too, the short lease ends the hold.
             let _ = self.cluster.release_hold(&id.hold()).await;
-            return Err(error);
         }
-        self.set_resumable(Some(&id));
-        self.resume(&id, options.hold).await
+        result
     }
 
     /// The full backup that this runner would take at `now`, without its spans.
@@ -137,11 +156,11 @@ impl Runner {
         Ok(BoundsKey::new(&self.cluster.backup_secret().await?))
     }
 
-    /// Adds the keyspaces and spans to a job, and records it. The job has its snapshot already, so a keyspace that is
+    /// Adds the keyspaces and spans to a job. The job has its snapshot already, so a keyspace that is
     /// too new for this listing was empty then.
-    async fn begin(&self, mut job: BackupJob, parent: Option<&BackupJob>) -> Result<()> {
+    async fn add_spans(&self, job: &mut BackupJob, parent: Option<&BackupJob>) -> Result<()> {
         let found = self.cluster.keyspaces().await?;
-        let keyspaces = plan::keyspaces(&job, &found)?;
+        let keyspaces = plan::keyspaces(job, &found)?;
         if let Some(why) = parent.and_then(|parent| plan::discontinuity(parent, &found)) {
             return Err(Error::KeyspacesChanged(why));
         }
@@ -153,11 +172,13 @@ impl Runner {
         }
         let is_served = keyspaces.iter().any(|one| one.served.is_some());
         let version = if is_served { self.cluster.version().await? } else { None };
+        let mut clusters = Clusters::from([(None, Arc::clone(&self.cluster))]);
         for mut keyspace in keyspaces {
             if !job.stores_in_default(&keyspace) {
                 let cluster = self.cluster.keyspace(&keyspace.name).await?;
                 cluster.probe(&job.range).await?;
                 keyspace.splits = plan::splits(&job.range, cluster.route_starts().await?);
+                clusters.insert(Some(keyspace.id), cluster);
             }
             if let Some(served) = &mut keyspace.served {
                 served.cluster_version = version;
@@ -167,26 +188,14 @@ impl Runner {
             }
             job.keyspaces.push(keyspace);
         }
-        if hides_keys(&job) {
+        // These splits are prefixes of real keys, which an encrypted backup must not store in plaintext.
+        if job.recipients.is_empty() || hides_keys(job) {
+            self.split_by_size(job, parent.map(|parent| parent.at), &clusters).await?;
+        }
+        if hides_keys(job) {
             job.encrypt_bounds(&self.bounds_key().await?.identity().recipients().and(&self.recipients));
         }
-        self.repository.record(&[Fact::Begun(job.stored())]).await
-    }
-
-    /// Divides a range of `default`. A forwarded route may start at a key that is too long for a bound there, and a
-    /// span must not lie within a refused prefix. Such a span is joined with the next.
-    async fn readable_splits(&self, range: &Interval) -> Result<Vec<Bytes>> {
-        let mut splits: Vec<Bytes> = Vec::new();
-        for split in plan::splits(range, self.cluster.route_starts().await?) {
-            let start = splits.last().unwrap_or(range.start()).clone();
-            let span = Interval::new(start, End::Key(split.clone())).expect("the splits ascend within the range");
-            match self.cluster.probe(&span).await {
-                Ok(()) => splits.push(split),
-                Err(error) if refuses_bounds(&error) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(splits)
+        Ok(())
     }
 
     /// Finishes a backup, which another process may still be running or may have completed.
@@ -214,14 +223,14 @@ impl Runner {
             self.set_resumable(Some(id));
             match self.copy_under_hold(&catalog, &job, hold.max(MIN_LEASE)).await {
                 Ok(summary) => self.repository.record(&[Fact::Complete { id: id.clone(), summary }]).await?,
-                Err(error) => self.stop_for_good(id, self.final_cause(&job, error).await?).await?,
+                Err(error) => self.fail_permanently(id, self.permanent_cause(&job, error).await?).await?,
             }
             catalog = self.repository.catalog().await?;
         }
         let Ok(&Backup { state, summary, .. }) = catalog.usable(Some(id)) else { return self.end_retired(id).await };
         let backup = Backup { job, state, summary };
         self.set_resumable(None);
-        Ok(Created { hold_error: self.pass_hold(&catalog, &backup, hold).await.err(), backup, closing: None })
+        Ok(Created { hold_error: self.replace_holds(&catalog, &backup, hold).await.err(), backup, closing: None })
     }
 
     async fn end_retired(&self, id: &Id) -> Result<Created> {
@@ -230,8 +239,8 @@ impl Runner {
         refuse!("backup {id} was abandoned or pruned; take a new backup")
     }
 
-    /// Returns why no resume of `job` can succeed, or else fails with `error`.
-    async fn final_cause(&self, job: &BackupJob, error: Error) -> Result<Error> {
+    /// Returns the cause of `error` if no resume of `job` can succeed. Fails with `error` if a resume may help.
+    async fn permanent_cause(&self, job: &BackupJob, error: Error) -> Result<Error> {
         match &error {
             Error::Refused(_) | Error::Damaged(_) => Ok(error),
             Error::Cluster(cause) if matches!(cause.reason, Reason::SnapshotTooOld | Reason::KeyTooLarge) => Ok(error),
@@ -243,8 +252,9 @@ impl Runner {
         }
     }
 
-    /// Handles an error that a resume would meet again. It is moot if another process has ended the job.
-    async fn stop_for_good(&self, id: &Id, error: Error) -> Result<()> {
+    /// Releases the hold and reports an error that every resume would meet. Ignores the error if another process has
+    /// already ended the job.
+    async fn fail_permanently(&self, id: &Id, error: Error) -> Result<()> {
         if self.repository.catalog().await?.state(id) != Some(State::Unfinished) {
             return Ok(());
         }
@@ -294,17 +304,25 @@ impl Runner {
         let Some(spans) = job.spans() else { refuse!("its spans in the catalog are malformed") };
         self.progress.update(|status| status.total = spans.len() as u64);
         let stored = &self.repository.files(&job.id).await?;
-        let spans: Vec<_> = spans.into_iter().map(|(of, keys)| (of.map(|of| of.name.clone()), keys)).collect();
-        let copies = stream::iter((0..).zip(spans)).map(|(span, (name, interval))| async move {
+        let order = match &self.share {
+            Some(share) => share.worker.order(spans.len()),
+            None => (0..spans.len()).collect(),
+        };
+        let mut queue = Vec::new();
+        for span in order {
+            let (keyspace, keys) = &spans[span];
+            queue.push((span as u32, keyspace.map(|one| one.name.clone()), keys.clone()));
+        }
+        let copies = stream::iter(queue).map(|(span, name, interval)| async move {
             let mut runner = self.in_keyspace(name.as_deref()).await?;
             runner.records_longest = job.history.is_some();
             runner.copy_span(&job.id, span, Read::new(interval, job.at, since), stored).await
         });
-        let mut parts = copies.buffer_unordered(self.parallel.unwrap_or(DEFAULT_PARALLEL)).try_concat().await?;
+        let mut parts = copies.buffer_unordered(self.parallel.unwrap_or_else(default_parallel)).try_concat().await?;
         parts.sort_by_key(|part| (part.span, part.number));
-        // A cluster that was rebuilt under the same id meanwhile would have answered with no rows.
+        // Check both again. A read returns no rows, rather than an error, if the cluster was rebuilt under the same id,
+        // a prefix became refused, or a keyspace was dropped and created again.
         self.check_hold(job, MIN_LEASE).await?;
-        // So would a prefix that is refused now, or a new keyspace with an old name.
         self.check_keyspaces(job).await?;
         self.write_manifest(&Manifest::new(job.clone(), parts, settings, &self.recipients)).await
     }
@@ -325,9 +343,11 @@ impl Runner {
         Ok(manifest.summary(&file))
     }
 
-    /// Leaves the one hold that the next incremental backup needs.
-    async fn pass_hold(&self, catalog: &Catalog, backup: &Backup, lease: Duration) -> Result<()> {
-        if !self.cluster.raise_hold(&backup.job.id.hold(), backup.job.at, lease).await? {
+    /// Raises the backup's hold to its snapshot, for the next incremental backup, and releases those of earlier backups.
+    async fn replace_holds(&self, catalog: &Catalog, backup: &Backup, lease: Duration) -> Result<()> {
+        let is_held = self.cluster.raise_hold(&backup.job.id.hold(), backup.job.at, lease).await?;
+        // A late worker finds no hold if a newer backup has replaced it.
+        if !is_held && catalog.newest(&backup.job).is_none_or(|newest| newest.job.id == backup.job.id) {
             return Err(lost_hold());
         }
         for name in plan::obsolete_holds(catalog, backup, &self.cluster.holds().await?) {
@@ -340,6 +360,10 @@ impl Runner {
 /// Whether the job's bounds are encrypted. The secret for that belongs to the cluster's lineage.
 fn hides_keys(job: &BackupJob) -> bool {
     job.history.is_some() && !job.recipients.is_empty()
+}
+
+fn default_parallel() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get).clamp(MIN_PARALLEL, MAX_PARALLEL)
 }
 
 /// Whether a read with wider bounds may succeed.

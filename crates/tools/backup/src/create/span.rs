@@ -11,9 +11,12 @@ use tokio_util::task::AbortOnDropHandle;
 use super::refuses_bounds;
 use crate::error::refuse;
 use crate::format::manifest::PartEntry;
-use crate::format::part::{Part, PartWriter, Position};
+use crate::format::part::{Index, Part, PartWriter, Position};
+use crate::share::Wait;
 use crate::{Damage, Id, Read, Result, Row, Runner};
 
+/// Enough for the index of a part, unless its keys are long.
+const INDEX_BYTES: u64 = 16 << 10;
 const OTHER_ROWS: &str = "the cluster returns other rows than those of its stored parts";
 
 impl Runner {
@@ -28,20 +31,46 @@ impl Runner {
         let mut entries = Vec::new();
         let mut next = Some(Position { backup: id.clone(), span, number: 0, after: None });
         while let Some(mut position) = next {
-            if !stored.contains_key(&position.path()) {
+            if !stored.contains_key(&position.path()) && !self.wait_for_part(&position).await? {
                 let Some(taken) = self.write_parts(position, read.clone(), &mut entries).await? else { break };
                 position = taken;
             }
-            let part = self.repository.part(&position.path()).await?;
-            if part.index.position != position {
+            let (index, entry) = self.stored_part(&position.path()).await?;
+            if index.position != position {
                 return Err(Damage::new(&position.path(), "it does not continue the previous part").into());
             }
-            self.progress.update(|status| status.rows += part.entry.rows);
-            entries.push(part.entry);
-            next = part.index.next();
+            self.progress.update(|status| status.rows += entry.rows);
+            entries.push(entry);
+            next = index.next();
         }
         self.progress.update(|status| status.done += 1);
         Ok(entries)
+    }
+
+    /// Returns whether another worker stores the part at `position`. If the span has earlier parts, their writer may
+    /// still be running, so this gives it some time instead of reading the same rows.
+    async fn wait_for_part(&self, position: &Position) -> Result<bool> {
+        if self.share.is_none() {
+            return Ok(false);
+        }
+        let wait = Wait::new(self.takeover_delay);
+        while !self.repository.exists(&position.path()).await? {
+            if position.number == 0 || !wait.tick().await {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A resume checks the whole part. A worker reads only its index, or each would download the whole backup.
+    async fn stored_part(&self, path: &Path) -> Result<(Index, PartEntry)> {
+        if self.share.is_some()
+            && let Ok(decoded) = Index::decode(&self.repository.get(path, Some(0..INDEX_BYTES)).await?)
+        {
+            return Ok(decoded);
+        }
+        let Part { index, entry, .. } = self.repository.part(path).await?;
+        Ok((index, entry))
     }
 
     /// Writes parts to the end of the span, or returns the position at which another runner was first.

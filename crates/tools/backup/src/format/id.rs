@@ -22,6 +22,11 @@ impl Id {
     pub fn hold(&self) -> String {
         format!("backup/{self}")
     }
+
+    /// The name of the GC hold of a restore in place.
+    pub(crate) fn restore_hold(&self) -> String {
+        format!("restore/{self}")
+    }
 }
 
 impl TryFrom<String> for Id {

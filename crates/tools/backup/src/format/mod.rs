@@ -16,6 +16,7 @@ pub mod manifest;
 pub mod note;
 pub mod part;
 pub mod served;
+pub mod shared;
 #[cfg(test)]
 mod tests;
 pub mod text;

@@ -74,6 +74,13 @@ impl Index {
         Ok(self)
     }
 
+    /// Decodes the index at the start of a part, and returns it with the part's entry in the manifest.
+    pub fn decode(bytes: &[u8]) -> Result<(Self, PartEntry), String> {
+        let (index, index_bytes) = envelope::open::<Self>(KIND, bytes)?;
+        let entry = index.entry(&bytes[..index_bytes]);
+        Ok((index, entry))
+    }
+
     pub fn next(&self) -> Option<Position> {
         let after = Some(self.end.clone()?);
         Some(Position { number: self.position.number + 1, after, ..self.position.clone() })
@@ -120,8 +127,7 @@ pub struct Part {
 impl Part {
     /// Checks every row of a file. Without identities, checks only the checksums of an encrypted one.
     pub fn decode(file: Bytes, identities: &Identities) -> Result<Self, String> {
-        let (index, index_bytes) = envelope::open::<Index>(KIND, &file)?;
-        let entry = index.entry(&file[..index_bytes]);
+        let (index, entry) = Index::decode(&file)?;
         entry.check_size(file.len() as u64)?;
         let index = if identities.is_empty() { index } else { index.decrypt(identities)? };
         for (block, extent) in index.extents(entry.index_bytes) {

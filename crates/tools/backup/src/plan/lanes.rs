@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drover_client::{End, GroupId, Interval};
 
-use super::pieces::Piece;
+use super::pieces::{Piece, PieceKeys};
 use crate::RestoreJob;
 
 /// With more, a lane's share of the memory would not keep its group busy.
@@ -20,21 +20,28 @@ pub struct Segment {
 /// Tiles a piece, whatever the `routes`, which are ascending starts with their groups.
 pub fn segments(job: &RestoreJob, piece: &Piece, routes: &[(Bytes, GroupId)]) -> Vec<Segment> {
     let mut segments = Vec::new();
-    let mut rest = Segment { group: GroupId::DEFAULT, stored: piece.stored.clone(), target: piece.target.clone() };
+    let mut rest = piece.keys();
+    let mut owner = GroupId::DEFAULT;
     for &(ref start, group) in routes {
         if start <= piece.target.start() {
-            rest.group = group;
-        } else if group != rest.group
-            && let Some((target_below, target)) = split(&rest.target, start)
-            && let Some(key) = job.source_key(start)
-            && let Some((stored_below, stored)) = split(&rest.stored, &piece.mapping.route_key(&key))
+            owner = group;
+        } else if group != owner
+            && let Some([below, above]) = split_piece(job, piece, &rest, start)
         {
-            segments.push(Segment { group: rest.group, stored: stored_below, target: target_below });
-            rest = Segment { group, stored, target };
+            segments.push(Segment { group: owner, stored: below.stored, target: below.target });
+            rest = above;
+            owner = group;
         }
     }
-    segments.push(rest);
+    segments.push(Segment { group: owner, stored: rest.stored, target: rest.target });
     segments
+}
+
+/// Divides some keys of a piece at a key of its target, unless either part would be empty.
+pub fn split_piece(job: &RestoreJob, piece: &Piece, keys: &PieceKeys, at: &Bytes) -> Option<[PieceKeys; 2]> {
+    let (target_below, target) = split(&keys.target, at)?;
+    let (stored_below, stored) = split(&keys.stored, &piece.mapping.route_key(&job.source_key(at)?))?;
+    Some([PieceKeys { stored: stored_below, target: target_below }, PieceKeys { stored, target }])
 }
 
 /// The keys below `at` and those from it on, unless either part is empty.

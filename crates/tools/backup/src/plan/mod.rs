@@ -5,6 +5,7 @@
 //! a restore, `merge` reduces a chain to the rows at one time, and `batch` divides them into transactions. `patch`
 //! decides which keys of a range in use are written, and `window` how many batches are in flight. Before that,
 //! `survey` reads sizes from the indexes, `placement` spreads an empty target, and `lanes` divides the work by group.
+//! `slices` divides it among the workers of a shared restore.
 //!
 //! Nothing here does I/O or reads a clock: the time is an argument.
 
@@ -26,6 +27,8 @@ pub mod retention;
 pub mod revert;
 pub mod schedule;
 pub mod served;
+pub mod slices;
+pub mod spans;
 pub mod staging;
 pub mod standby;
 pub mod survey;

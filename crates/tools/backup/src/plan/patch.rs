@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use drover_client::Timestamp;
 use drover_guards::{self as guards, Guard};
+use serde::{Deserialize, Serialize};
 
 use crate::{Existing, Row};
 
@@ -16,7 +17,8 @@ pub fn is_lock(value: &[u8]) -> bool {
 }
 
 /// What happens to one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Outcome {
     Created,
     Replaced,
@@ -55,6 +57,15 @@ impl Tally {
     /// The keys that were created, replaced or deleted.
     pub fn written(&self) -> u64 {
         self.0.iter().filter(|(outcome, _)| outcome.is_write()).map(|(_, (count, _))| count).sum()
+    }
+
+    /// A tally without examples.
+    pub(crate) fn of_counts(counts: &BTreeMap<Outcome, u64>) -> Self {
+        Self(counts.iter().map(|(outcome, count)| (*outcome, (*count, BTreeSet::new()))).collect())
+    }
+
+    pub(crate) fn counts(&self) -> BTreeMap<Outcome, u64> {
+        self.0.iter().map(|(outcome, (count, _))| (*outcome, *count)).collect()
     }
 
     pub(crate) fn add(&mut self, outcome: Outcome, key: &[u8]) {

@@ -24,6 +24,19 @@ pub struct Piece {
     pub mode: Mode,
 }
 
+impl Piece {
+    pub fn keys(&self) -> PieceKeys {
+        PieceKeys { stored: self.stored.clone(), target: self.target.clone() }
+    }
+}
+
+/// Consecutive keys of a piece, as the backup stores them and as the target gets them.
+#[derive(Debug, Clone)]
+pub struct PieceKeys {
+    pub stored: Interval,
+    pub target: Interval,
+}
+
 /// What the target of a piece holds, and so how it gets the piece's rows.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Mode {

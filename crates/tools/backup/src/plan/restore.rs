@@ -147,18 +147,20 @@ pub fn dated(at: Timestamp) -> String {
     format!("{at} ({})", date.to_rfc3339_opts(SecondsFormat::Millis, true))
 }
 
+/// Whether `job` agrees with every option that is set. A hidden range agrees with any.
+pub fn agrees(job: &RestoreJob, options: &RestoreOptions) -> bool {
+    options.id.as_ref().is_none_or(|id| *id == job.id || *id == job.backup)
+        && options.range.as_ref().is_none_or(|range| *range == job.range || job.hides_range())
+        && options.to_prefix.as_ref().is_none_or(|target| *target == job.target || job.hides_range())
+        && options.keyspace.as_deref().is_none_or(|name| named(name) == job.keyspace && !job.all_keyspaces)
+        && options.to_keyspace.as_deref().is_none_or(|name| named(name) == job.to_keyspace)
+        && options.at.is_none_or(|at| at == job.at)
+        && (job.settings || !options.settings)
+}
+
 /// Finds the one unfinished restore that agrees with every option that is set.
 pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &str) -> Result<&'a RestoreJob> {
-    let agrees = |job: &&RestoreJob| {
-        job.cluster == cluster
-            && options.id.as_ref().is_none_or(|id| *id == job.id || *id == job.backup)
-            && options.range.as_ref().is_none_or(|range| *range == job.range || job.hides_range())
-            && options.to_prefix.as_ref().is_none_or(|target| *target == job.target || job.hides_range())
-            && options.keyspace.as_deref().is_none_or(|name| named(name) == job.keyspace && !job.all_keyspaces)
-            && options.to_keyspace.as_deref().is_none_or(|name| named(name) == job.to_keyspace)
-            && options.at.is_none_or(|at| at == job.at)
-            && (job.settings || !options.settings)
-    };
+    let matches = |job: &&RestoreJob| job.cluster == cluster && agrees(job, options);
     if let Some(id) = options.id.as_ref().filter(|id| catalog.backup(id).is_err() && !catalog.tombstones.contains(id))
         && let Some(state @ (State::Complete | State::Retired)) = catalog.state(id)
     {
@@ -167,7 +169,7 @@ pub fn open_job<'a>(catalog: &'a Catalog, options: &RestoreOptions, cluster: &st
             state.name()
         );
     }
-    match catalog.open_restores().map(|restore| &restore.job).filter(agrees).collect::<Vec<_>>()[..] {
+    match catalog.open_restores().map(|restore| &restore.job).filter(matches).collect::<Vec<_>>()[..] {
         [job] if job.hides_range() => refuse!(
             "the range of restore {0} is encrypted to the identity that it began with; nothing was changed; pass that to \
              --identity, or end it with `drover backup prune REPO --abandon {0}` and start a new one",

@@ -1,4 +1,5 @@
-//! Holds the history that tells a restore into a range in use which keys other clients have written since it began.
+//! Keeps a GC hold during a restore in place. The restore needs the versions since its start to see which keys other
+//! clients have written.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use crate::plan::pieces::Pieces;
 use crate::{Error, Id, RestoreJob, Result, Runner};
 
 /// How long an interrupted restore can be resumed.
-const LEASE: Duration = Duration::from_secs(3_600);
-/// Nothing finds the hold of a restore that the repository does not record.
+pub(super) const LEASE: Duration = Duration::from_secs(3_600);
+/// The lease of a read-only restore. It is short, because no later run can find and release that hold.
 const UNRECORDED_LEASE: Duration = Duration::from_secs(300);
 
 impl Runner {
@@ -23,7 +24,7 @@ impl Runner {
         began: Timestamp,
     ) -> Result<Restored> {
         let id = job.id.clone();
-        let hold = format!("restore/{id}");
+        let hold = id.restore_hold();
         let is_recorded = !self.repository.is_read_only;
         let lease = if is_recorded { LEASE } else { UNRECORDED_LEASE };
         let is_held = match options.resume && is_recorded {

@@ -37,7 +37,12 @@ struct Transfer {
 type Lane = Vec<(Arc<Transfer>, Segment)>;
 
 impl Runner {
+    /// Writes the rows of `sources`, and then counts them in the target.
     pub(crate) async fn write_rows(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Tally> {
+        Written::check(self.write_lanes(job, sources).await?, self.parallel).await
+    }
+
+    pub(super) async fn write_lanes(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Vec<Written>> {
         let lane_bytes = sources.iter().map(|source| source.lane_bytes).max().unwrap_or(0);
         let lanes = self.lanes(job, sources).await?;
         let count = at_once(lanes.len(), lane_bytes, self.merge_bytes, self.parallel);
@@ -51,7 +56,7 @@ impl Runner {
         loop {
             match tokio::time::timeout_at(due, workers.join_next()).await {
                 Ok(Some(lanes)) => written.extend(lanes??),
-                Ok(None) => return Written::check(written, self.parallel).await,
+                Ok(None) => return Ok(written),
                 Err(_) => {
                     let rows = self.progress.status().rows;
                     if rows > reported {

@@ -12,6 +12,7 @@ pub(crate) mod mirror;
 mod place;
 mod read;
 mod served;
+mod shared;
 pub(crate) mod source;
 mod write;
 
@@ -22,6 +23,8 @@ use drover_guards::{self as guards, Guard};
 use drover_types::escape;
 use futures::{StreamExt, TryStreamExt, stream};
 
+pub use self::shared::SharedRestore;
+use self::source::Source;
 use crate::chain::{PartFile, part_files};
 use crate::cluster::first_row;
 use crate::error::refuse;
@@ -87,6 +90,32 @@ impl Restored {
     }
 }
 
+/// The parts of each piece, and the settings to restore.
+struct Files {
+    parts: Vec<Vec<PartFile>>,
+    settings: Option<Settings>,
+}
+
+/// A restore whose indexes have been read.
+struct Work {
+    job: RestoreJob,
+    /// The plain keyspaces to set up.
+    keyspaces: Vec<Keyspace>,
+    pieces: Vec<Piece>,
+    /// One for each piece.
+    sources: Vec<Source>,
+    settings: Option<Settings>,
+    /// The keyspaces whose quotas the settings replace.
+    replaced_quotas: BTreeSet<String>,
+    warnings: Vec<String>,
+}
+
+impl Work {
+    fn sources_of(&self, pieces: &[usize]) -> Vec<Source> {
+        pieces.iter().map(|index| self.sources[*index].clone()).collect()
+    }
+}
+
 impl Runner {
     /// Restores a backup into an empty range, or as [`Runner::existing`] allows. With read access to the repository, it
     /// records nothing.
@@ -108,69 +137,99 @@ impl Runner {
     }
 
     async fn run_restore(&self, options: &RestoreOptions, job: RestoreJob, pieces: Pieces) -> Result<Restored> {
-        let Pieces { keyspaces, pieces, mut warnings } = pieces;
         let is_new = !options.resume && !self.repository.is_read_only;
         if is_new {
             let note = job.in_place.clone().map(|how| Note::InPlace { id: job.id.clone(), how });
             self.repository.note(note.as_slice()).await?;
-            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job))]).await?;
+            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job).await?)]).await?;
         }
         self.set_resumable(Some(&job.id));
-        let found = self.find_files(&job, &pieces, is_new).await;
-        if found.is_err() && is_new {
+        let files = self.find_files(&job, &pieces.pieces, is_new).await;
+        if files.is_err() && is_new {
             self.give_up(&job.id).await?;
         }
-        let (parts, settings) = found?;
-        let sources = self.survey(&job, &pieces, parts).await?;
-        let replaced =
-            settings.as_ref().map(|settings| replaced_quotas(settings, &pieces)).transpose()?.unwrap_or_default();
-        let fit = self.read_fit(|name| !replaced.contains(name), job.in_place.is_none() && !options.resume).await?;
+        let mut work = self.survey_work(job, pieces, files?).await?;
+        if let Some(share) = &self.share {
+            return Box::pin(self.run_shared(&share.worker, work)).await;
+        }
+        let adds_rows = work.job.in_place.is_none() && !options.resume;
+        let fit = self.read_fit(|name| !work.replaced_quotas.contains(name), adds_rows).await?;
         if self.is_dry_run {
             let mut runner = self.clone();
             runner.fit = fit;
-            runner.start_progress(&sources);
-            let tally = runner.write_rows(&job, sources).await?;
-            return Ok(Restored::new(job, pieces, tally, warnings));
+            runner.start_progress(&work.sources);
+            let tally = runner.write_rows(&work.job, work.sources).await?;
+            return Ok(Restored::new(work.job, work.pieces, tally, work.warnings));
         }
-        let checked = self.check_fit(&job, &sources, fit, false).await;
+        let checked = self.check_fit(&work.job, &work.sources, fit, false).await;
         if is_new && matches!(checked, Err(Error::Refused(_))) {
-            self.give_up(&job.id).await?;
+            self.give_up(&work.job.id).await?;
         }
         checked?;
-        for keyspace in &keyspaces {
-            self.check_open(&job.id).await?;
+        let open = self.open_targets(&mut work, options.resume).await?;
+        self.prepare_targets(&mut work, &open, true).await?;
+        let tally = self.write_rows(&work.job, work.sources_of(&open)).await?;
+        self.finish_restore(work, &open, tally).await
+    }
+
+    async fn survey_work(&self, job: RestoreJob, pieces: Pieces, files: Files) -> Result<Work> {
+        let Pieces { keyspaces, pieces, warnings } = pieces;
+        let Files { parts, settings } = files;
+        let sources = self.survey(&job, &pieces, parts).await?;
+        let replaced_quotas =
+            settings.as_ref().map(|settings| replaced_quotas(settings, &pieces)).transpose()?.unwrap_or_default();
+        Ok(Work { job, keyspaces, pieces, sources, settings, replaced_quotas, warnings })
+    }
+
+    /// Sets up the keyspaces, and detaches the served ones. Returns the indexes of the pieces that take rows, which
+    /// excludes the served keyspaces that an earlier run has completed.
+    async fn open_targets(&self, work: &mut Work, is_resumed: bool) -> Result<Vec<usize>> {
+        for keyspace in &work.keyspaces {
+            self.check_open(&work.job.id).await?;
             self.cluster.set_up_keyspace(keyspace).await?;
         }
         let mut open = Vec::new();
-        for source in sources {
-            if let Some(served) = &source.piece.served {
-                self.check_open(&job.id).await?;
-                if !self.begin_served(&job, served, options.resume).await? {
+        for (index, piece) in work.pieces.iter().enumerate() {
+            if let Some(served) = &piece.served {
+                self.check_open(&work.job.id).await?;
+                if !self.begin_served(&work.job, served, is_resumed).await? {
                     let name = &served.target.name;
-                    warnings
+                    work.warnings
                         .push(format!("an earlier restore has already opened keyspace {name}, so it stays as it is"));
                     continue;
                 }
             }
-            open.push(source);
+            open.push(index);
         }
-        let detached: Vec<_> = open.iter().filter_map(|source| source.piece.served.clone()).collect();
-        if job.in_place.is_none() {
-            warnings.extend(self.place(&job.id, &open).await?);
+        Ok(open)
+    }
+
+    /// Spreads the `open` pieces over groups if `may_place`, and lifts the quotas that the settings will replace.
+    async fn prepare_targets(&self, work: &mut Work, open: &[usize], may_place: bool) -> Result<()> {
+        if may_place && work.job.in_place.is_none() {
+            let warning = self.place(&work.job.id, &work.sources_of(open)).await?;
+            work.warnings.extend(warning);
         }
-        let limits = self.cluster.connection().zip(settings.as_ref());
-        if let Some((connection, _)) = limits {
-            self.check_open(&job.id).await?;
-            connection.lift_quotas(|name| replaced.contains(name)).await?;
+        if let Some(connection) = self.cluster.connection().filter(|_| work.settings.is_some()) {
+            self.check_open(&work.job.id).await?;
+            connection.lift_quotas(|name| work.replaced_quotas.contains(name)).await?;
         }
-        let tally = self.write_rows(&job, open).await?;
+        Ok(())
+    }
+
+    /// Runs the steps after the last row: records the descent, attaches the served keyspaces among the `open` pieces,
+    /// restores the settings, and records the end.
+    async fn finish_restore(&self, work: Work, open: &[usize], tally: Tally) -> Result<Restored> {
+        let Work { job, pieces, settings, mut warnings, .. } = work;
         self.check_open(&job.id).await?;
         warnings.extend(self.record_descent(&job, &pieces).await?);
-        // The settings may take the right to attach from the caller.
-        for served in &detached {
-            self.end_served(&job, served).await?;
+        // Attach before restoring the settings, which may revoke the caller's right to attach.
+        for index in open {
+            if let Some(served) = &pieces[*index].served {
+                self.end_served(&job, served).await?;
+            }
         }
-        if let Some((connection, settings)) = limits {
+        if let Some((connection, settings)) = self.cluster.connection().zip(settings.as_ref()) {
             let filled = pieces.iter().filter_map(|piece| Some((piece.to_keyspace.clone()?, piece.served.is_some())));
             warnings.extend(connection.set_limits(settings, &filled.collect()).await?);
         }
@@ -295,12 +354,7 @@ impl Runner {
     }
 
     /// Returns the parts of each piece and the settings, after checking that they exist.
-    async fn find_files(
-        &self,
-        job: &RestoreJob,
-        pieces: &[Piece],
-        is_new: bool,
-    ) -> Result<(Vec<Vec<PartFile>>, Option<Settings>)> {
+    async fn find_files(&self, job: &RestoreJob, pieces: &[Piece], is_new: bool) -> Result<Files> {
         // This follows the record of the job, so a prune either shows here or sees the job.
         let catalog = self.repository.catalog().await?;
         if is_new {
@@ -311,7 +365,7 @@ impl Runner {
             Some(backup) => self.repository.manifest(backup).await?.read_settings(&self.repository.identities)?,
             None => None,
         };
-        Ok((self.find_parts(&chain, pieces).await?, settings))
+        Ok(Files { parts: self.find_parts(&chain, pieces).await?, settings })
     }
 
     /// Returns the parts that `backups` have of each piece, after checking that they exist.
@@ -351,15 +405,21 @@ impl Runner {
         if self.repository.is_read_only { Ok(()) } else { self.repository.record(&[fact]).await }
     }
 
+    /// The fence against late runners: fails if the job has ended, or another worker has finished this runner's slice.
     async fn check_open(&self, id: &Id) -> Result<()> {
-        if !self.repository.is_read_only
-            && guards::on(Guard::RestoreFenced)
-            && self.repository.has_ended(id, true).await?
-        {
+        if self.repository.is_read_only || !guards::on(Guard::RestoreFenced) {
+            return Ok(());
+        }
+        if self.repository.has_ended(id, true).await? {
             self.set_resumable(None);
             refuse!(
                 "another process completed or abandoned restore {id}, so this one has stopped; see `drover backup list`"
             );
+        }
+        if let Some(slice) = self.slice
+            && self.is_recorded(id, slice, false).await?
+        {
+            refuse!("another worker has finished this part of restore {id}");
         }
         Ok(())
     }

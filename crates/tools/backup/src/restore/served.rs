@@ -42,8 +42,13 @@ impl Runner {
         }
         if let Some(found) = found.filter(|found| !found.importing) {
             let must_stay = |row: &Row| piece.rules.is_data(&row.key) || is_own_mark(row);
+            let is_restored = found.revisions.is_some_and(|new| piece.is_restored(new) && is_since_job(new.origin));
+            // A worker never clears a keyspace that another has opened, even one without a client's data. Its slices
+            // are recorded, so no worker would write its other rows again.
+            if is_restored && self.share.is_some() {
+                return Ok(false);
+            }
             if self.leftovers(name, self.cluster.now().await?, &must_stay).await?.is_none() {
-                let is_restored = found.revisions.is_some_and(|new| piece.is_restored(new) && is_since_job(new.origin));
                 return if is_resumed && is_restored { Ok(false) } else { not_empty(name) };
             }
             self.cluster.change_served(target, ServedChange::Detach).await?;

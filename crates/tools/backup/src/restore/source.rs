@@ -6,6 +6,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::read::read_index;
 use crate::chain::PartFile;
 use crate::plan::pieces::Piece;
+use crate::plan::slices::Slice;
 use crate::plan::survey::{Extent, Sample, Survey};
 use crate::{RestoreJob, Result, Runner};
 
@@ -19,6 +20,15 @@ pub struct Source {
     pub samples: Vec<Sample>,
     pub lane_bytes: usize,
     pub extent: Extent,
+}
+
+impl Source {
+    /// The part of this source that lies in one of its slices, without samples.
+    pub fn within(&self, slice: &Slice) -> Self {
+        let piece = Piece { stored: slice.stored.clone(), target: slice.target.clone(), ..self.piece.clone() };
+        let parts = self.parts.iter().filter(|part| part.entry.keys.overlaps(&slice.stored)).cloned().collect();
+        Self { piece, parts, samples: Vec::new(), lane_bytes: self.lane_bytes, extent: self.extent }
+    }
 }
 
 impl Runner {

@@ -18,6 +18,7 @@ use super::budget::Budget;
 use super::mirror;
 use crate::cluster::{backoff, is_temporary};
 use crate::error::refuse;
+use crate::format::shared::{RowCount, SliceResult};
 use crate::patch::Patcher;
 use crate::plan::batch::Batch;
 use crate::plan::pieces::Mode;
@@ -58,10 +59,7 @@ struct Expected {
     target: Arc<Target>,
     interval: Interval,
     batches: usize,
-    rows: u64,
-    /// Those of the rows that expire, and the earliest expiry.
-    expiring: u64,
-    first_expiry: Timestamp,
+    count: RowCount,
 }
 
 /// The keyspace that a piece is written to.
@@ -95,7 +93,7 @@ impl Writer {
             self.written.tally.merge(tally);
         }
         if target.patcher.is_none() && !target.runner.is_dry_run && target.mode != Mode::Changes {
-            self.note(target, &batch);
+            self.expect_rows(target, &batch);
         }
         self.bytes += batch.bytes;
         let target = Arc::clone(target);
@@ -104,7 +102,8 @@ impl Writer {
         Ok(())
     }
 
-    fn note(&mut self, target: &Arc<Target>, batch: &Batch) {
+    /// Adds a batch to the rows that the final count must find.
+    fn expect_rows(&mut self, target: &Arc<Target>, batch: &Batch) {
         let continues = |last: &mut Expected| {
             Arc::ptr_eq(&last.target, target)
                 && last.interval.end().as_key() == Some(batch.interval.start())
@@ -114,17 +113,16 @@ impl Writer {
             target: Arc::clone(target),
             interval: batch.interval.clone(),
             batches: 0,
-            rows: 0,
-            expiring: 0,
-            first_expiry: Timestamp::MAX,
+            count: RowCount::default(),
         });
         expected.interval = expected.interval.hull(&batch.interval);
         expected.batches += 1;
-        expected.rows += batch.rows.len() as u64;
-        for expiry in batch.rows.iter().filter_map(|row| row.expire_at) {
-            expected.expiring += 1;
-            expected.first_expiry = expected.first_expiry.min(expiry);
-        }
+        let expiries = batch.rows.iter().filter_map(|row| row.expire_at);
+        expected.count.merge(RowCount {
+            rows: batch.rows.len() as u64,
+            expiring: expiries.clone().count() as u64,
+            first_expiry: expiries.min(),
+        });
         self.written.expected.push(expected);
     }
 
@@ -138,6 +136,17 @@ impl Writer {
 }
 
 impl Written {
+    /// Adds up the lanes of a slice, for a later count.
+    pub fn sum(lanes: Vec<Self>) -> SliceResult {
+        let mut tally = Tally::default();
+        let mut count = RowCount::default();
+        for lane in lanes {
+            tally.merge(lane.tally);
+            lane.expected.iter().for_each(|expected| count.merge(expected.count));
+        }
+        SliceResult { outcomes: tally.counts(), count }
+    }
+
     /// Checks that the rows of all lanes are still there.
     pub async fn check(lanes: Vec<Self>, parallel: Option<usize>) -> Result<Tally> {
         let mut tally = Tally::default();
@@ -146,7 +155,7 @@ impl Written {
             tally.merge(lane.tally);
             counts.extend(lane.expected.into_iter().enumerate());
         }
-        // The groups take turns, so that they count at the same time.
+        // Interleave the lanes, so that all groups count at the same time.
         counts.sort_by_key(|(turn, _)| *turn);
         let counts = stream::iter(counts).map(|(_, expected)| expected.check());
         counts.buffer_unordered(parallel.unwrap_or(DEFAULT_PARALLEL)).try_collect::<()>().await?;
@@ -247,14 +256,25 @@ pub async fn insert(cluster: &dyn Cluster, snapshot: Timestamp, mut rows: &[Row]
 
 impl Expected {
     async fn check(self) -> Result<()> {
-        let Self { target, interval, rows, expiring, first_expiry, .. } = self;
-        let found = target.runner.cluster.count(&interval).await?;
-        if found == rows
-            || ((rows - expiring..rows).contains(&found) && first_expiry <= target.runner.cluster.now().await?)
+        self.target.runner.check_count(&self.target.id, &self.interval, self.count).await
+    }
+}
+
+impl Runner {
+    /// Fails unless an interval has the expected rows, less any that may have expired.
+    pub(super) async fn check_count(&self, id: &Id, interval: &Interval, expected: RowCount) -> Result<()> {
+        let RowCount { rows, expiring, first_expiry } = expected;
+        let found = self.cluster.count(interval).await?;
+        if found == rows {
+            return Ok(());
+        }
+        if let Some(first_expiry) = first_expiry
+            && (rows.saturating_sub(expiring)..rows).contains(&found)
+            && first_expiry <= self.cluster.now().await?
         {
             return Ok(());
         }
-        target.runner.check_open(&target.id).await?;
+        self.check_open(id).await?;
         refuse!("the target has {found} keys in {interval} instead of {rows}; stop the application that changed them")
     }
 }

@@ -16,6 +16,8 @@ mod repair;
 mod restore;
 mod revert;
 mod served;
+mod shared;
+mod spans;
 mod steps;
 
 use std::sync::Arc;

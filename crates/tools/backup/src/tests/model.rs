@@ -19,6 +19,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::steps::Steps;
 use crate::format::block::between;
 use crate::format::served::Revisions;
+use crate::plan::spans::MIN_SAMPLE_ROWS;
 use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, ServedChange, Settings};
 
 pub const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
@@ -48,6 +49,8 @@ pub struct Data {
     pub route_starts: Option<Vec<Bytes>>,
     /// The first key of each insert that has begun.
     pub inserts: Vec<Bytes>,
+    /// How many samples backups have read.
+    pub samples: usize,
     /// Inserts wait while a test holds this for writing.
     pub commit_gate: Arc<tokio::sync::RwLock<()>>,
     versions: BTreeMap<(Bytes, Reverse<Timestamp>), Row>,
@@ -245,6 +248,29 @@ impl Cluster for Model {
         pages.boxed()
     }
 
+    /// Takes no step, so that the steps of a backup do not depend on its size.
+    async fn sample(&self, read: Read, bytes: usize) -> Result<Vec<Row>, Error> {
+        let mut data = self.data();
+        data.samples += 1;
+        let mut sample = Vec::new();
+        let mut found_bytes = 0;
+        for row in rows_of(&data, &self.prefix, &read)? {
+            if found_bytes >= bytes && sample.len() >= MIN_SAMPLE_ROWS {
+                break;
+            }
+            found_bytes += row.size();
+            sample.push(row);
+        }
+        Ok(sample)
+    }
+
+    async fn last_key(&self, interval: &Interval, at: Timestamp) -> Result<Option<Bytes>, Error> {
+        if interval.end().as_key().is_some_and(|end| end.len() >= MAX_BOUND_BYTES) {
+            return Err(Error::definite(Reason::KeyTooLarge, "a range bound"));
+        }
+        Ok(self.rows_at(at).into_iter().map(|row| row.key).rfind(|key| interval.contains(key)))
+    }
+
     async fn probe(&self, _: &Interval) -> Result<(), Error> {
         Ok(())
     }
@@ -340,12 +366,12 @@ fn stored_prefix(keyspace: &Keyspace) -> Bytes {
     if keyspace.prefix.is_empty() { format!("~{}/", keyspace.id).into() } else { keyspace.prefix.clone() }
 }
 
-fn page(
-    data: &Data,
-    prefix: &[u8],
-    Read { interval, at, since, after, with_markers }: &Read,
-    skip: usize,
-) -> Result<Vec<Row>, Error> {
+fn page(data: &Data, prefix: &[u8], read: &Read, skip: usize) -> Result<Vec<Row>, Error> {
+    Ok(rows_of(data, prefix, read)?.into_iter().skip(skip).take(PAGE_ROWS).collect())
+}
+
+fn rows_of(data: &Data, prefix: &[u8], read: &Read) -> Result<Vec<Row>, Error> {
+    let Read { interval, at, since, after, with_markers } = read;
     if since.unwrap_or(*at) < data.safe_point {
         return Err(Error::definite(Reason::SnapshotTooOld, "collected"));
     }
@@ -356,5 +382,5 @@ fn page(
     rows.retain(|row| interval.contains(&row.key) && Some(row.commit_ts) > *since && row.commit_ts <= *at);
     rows.retain(|row| after.as_ref().is_none_or(|after| after.is_before(row)));
     rows.retain(|row| *with_markers || RevertMarker::parse(&row.key).is_none_or(|marker| marker.form == Form::Listed));
-    Ok(rows.into_iter().skip(skip).take(PAGE_ROWS).collect())
+    Ok(rows)
 }

@@ -159,3 +159,47 @@ async fn parts_of_a_served_keyspace_and_mixed_protocols_are_refused() {
     assert_fails(runner.create(&part).await, "a part of it could not be restored");
     assert!(served(&world.source).attached && world.catalog().await.open_restores().next().is_none());
 }
+
+#[tokio::test]
+async fn a_worker_that_stops_at_any_step_leaves_a_served_keyspace_to_the_next_one() {
+    let world = world().await;
+    world.backup(full()).await;
+    for step in (0..).step_by(3) {
+        let world = World { source: world.source.clone(), store: Arc::new(world.store.fork()) };
+        let target = Model::starting_at(LATER_MS);
+        serve(&target, 0).await;
+        let mut stopped = world.until(step, &target, async |runner| shared::restore(runner, 0).await).await;
+        shared::restore(world.runner(&target).await, 1).await.unwrap();
+        assert_eq!(keys(&target), keys(&world.source), "step {step}");
+        put(&target, "a");
+        let restored = served(&target);
+        let found = keys(&target);
+        assert!(restored.attached);
+
+        stopped.wake().await.unwrap();
+        assert_eq!((served(&target), keys(&target)), (restored, found), "step {step}");
+        if stopped.has_ended {
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_worker_leaves_an_opened_keyspace_attached_although_it_has_only_a_lease() {
+    let world = World::default();
+    serve(&world.source, 0).await;
+    world.source.named("etcd").put(lease_key(9), Lease::open(60).encode());
+    world.backup(full()).await;
+    for step in 0.. {
+        let world = World { source: world.source.clone(), store: Arc::new(world.store.fork()) };
+        let target = Model::starting_at(LATER_MS);
+        serve(&target, 0).await;
+        let stopped = world.until(step, &target, async |runner| shared::restore(runner, 0).await).await;
+        shared::restore(world.runner(&target).await, 1).await.unwrap();
+        assert!(served(&target).attached, "step {step}");
+        assert_eq!(target.named("etcd").rows().len(), 1, "step {step}");
+        if stopped.has_ended {
+            break;
+        }
+    }
+}

@@ -22,6 +22,7 @@ mod stores;
 mod successor;
 mod switch;
 mod undo;
+mod workers;
 mod workload;
 
 use std::process::Stdio;

@@ -8,6 +8,9 @@ use drover_testkit::cluster::drover_binary;
 
 use super::{LAST_RELEASE, assert_kept, interface, interface_lines};
 
+/// The ends of the facts that have changed on purpose. The changelog names each under "Before upgrading".
+const CHANGED: [&str; 1] = [": --parallel VALUE defaults to 4"];
+
 /// Describes a command and its subcommands, one fact per line, from `-h`. Flags in `inherited` are left out.
 fn describe(binary: &Path, path: &[&str], inherited: &[String]) -> Vec<String> {
     let output = Command::new(binary).args(path).arg("-h").env_clear().env("COLUMNS", "9999").output().unwrap();
@@ -49,7 +52,9 @@ fn describe_flag(line: &str) -> Vec<String> {
 #[test]
 fn released_commands_and_flags_still_exist() {
     let current = describe(&drover_binary().unwrap(), &[], &[]);
-    assert_kept(LAST_RELEASE, &interface_lines("cli.txt"), &current);
+    let mut released = interface_lines("cli.txt");
+    released.retain(|fact| !CHANGED.iter().any(|changed| fact.ends_with(changed)));
+    assert_kept(LAST_RELEASE, &released, &current);
 }
 
 #[test]
