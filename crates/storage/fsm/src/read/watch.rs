@@ -68,7 +68,11 @@ impl WatchRead<'_> {
     /// Reads each span. A walk that it returns keeps up to `walk_bytes` in memory, and the rest in `scratch`.
     pub fn run(mut self, walk_bytes: usize, scratch: &Arc<ScratchSpace>) -> Vec<Result<SpanOutcome, ReadError>> {
         let listings = std::mem::take(&mut self.listings);
-        self.spans.iter().zip(listings).map(|(span, listing)| self.span(span, listing?, walk_bytes, scratch)).collect()
+        let outcomes = self.spans.iter().zip(listings).map(|(span, listed)| {
+            let (listing, newest) = listed?;
+            self.span(span, listing, newest, walk_bytes, scratch)
+        });
+        outcomes.collect()
     }
 
     fn span(

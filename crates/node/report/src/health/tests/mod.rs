@@ -166,9 +166,11 @@ fn risks_are_warnings_in_a_healthy_cluster() {
 
 #[test]
 fn a_fault_that_leaves_a_majority_degrades_and_has_a_fix_for_the_balance_mode() {
-    let deposed = |one: &mut ReplicaStatus| one.role = Role::Leader.into();
-    one.term = 1;
-    one.leader = 3;
+    let deposed = |one: &mut ReplicaStatus| {
+        one.role = Role::Leader.into();
+        one.term = 1;
+        one.leader = 3;
+    };
     check(
         Degraded,
         &[
