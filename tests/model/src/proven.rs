@@ -114,7 +114,7 @@ impl World {
             Entry::Write(at) => self.stored |= 1 << at,
             Entry::Lock => self.sees_lock = true,
             Entry::Resolve(at) => {
-                self.stored |= (1 << at);
+                self.stored |= 1 << at;
                 self.sees_lock = false;
             }
             Entry::ReadFence => self.sees_fence = true,

@@ -128,7 +128,7 @@ impl Coordinator {
     ) -> Result<CatalogReply, Error> {
         let op = op::group::change_catalog(encode_catalog_command(command)?);
         let reply = self.dispatcher.send(GroupId::DEFAULT, op, Repeat::Recognised, deadline).await?;
-        Ok(decode_catalog_reply(reply)?)
+        decode_catalog_reply(reply)
     }
 
     /// Evaluates a catalog command without applying it. Returns the reply and whether the command would change the

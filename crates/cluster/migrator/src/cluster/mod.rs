@@ -85,7 +85,7 @@ impl Cluster {
     /// Reads a group's current replicated state for `job`.
     pub(crate) async fn observe(&self, group: GroupId, job: JobId, deadline: Instant) -> Result<MoveFacts, Error> {
         let facts = self.call(group, op::group::observe_move(job), Repeat::Read, deadline).await?;
-        Ok(decode_move_facts(facts)?)
+        decode_move_facts(facts)
     }
 
     /// Proposes a move step that carries no rows. The step is idempotent.

@@ -141,7 +141,7 @@ impl Runner {
         if is_new {
             let note = job.in_place.clone().map(|how| Note::InPlace { id: job.id.clone(), how });
             self.repository.note(note.as_slice()).await?;
-            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job).await?)]).await?;
+            self.repository.record(&[Fact::RestoreBegun(self.stored_restore(&job))]).await?;
         }
         self.set_resumable(Some(&job.id));
         let files = self.find_files(&job, &pieces.pieces, is_new).await;

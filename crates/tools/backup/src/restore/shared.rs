@@ -105,7 +105,7 @@ impl Runner {
     async fn propose_restore(&self, share: &Share, options: &RestoreOptions) -> Result<SharedJob> {
         let (job, pieces) = self.define_restore(options).await?;
         let id = job.id.clone();
-        let fact = Fact::RestoreBegun(self.stored_restore(&job).await?);
+        let fact = Fact::RestoreBegun(self.stored_restore(&job));
         let note = job.in_place.clone().map(|how| Note::InPlace { id: id.clone(), how });
         if let Some(how) = &job.in_place {
             self.cluster.set_hold(&[], &id.restore_hold(), Some(how.began), LEASE).await?;

@@ -174,7 +174,7 @@ async fn unchanged_since(view: View<'_>, rows: &BTreeSet<Bytes>, since: Timestam
 async fn without_tombstone(view: View<'_>, rows: BTreeSet<Bytes>, revert: &Revert) -> Result<BTreeSet<Bytes>> {
     let checks = rows.into_iter().map(|key| async move {
         let latest = view.call.execute(op::request::latest_commit_ts(key.clone())).await?;
-        Result::Ok((latest <= Some(revert.target.at)).then_some(key))
+        Ok::<_, Error>((latest <= Some(revert.target.at)).then_some(key))
     });
     Ok(try_join_all(checks).await?.into_iter().flatten().collect())
 }
