@@ -163,6 +163,19 @@ backup:
   resources:
     requests: {cpu: 100m, memory: 256Mi}
 
+# Runs one backup or restore in several pods, as a Job. The pods take the repository, the recipients, the variables and
+# the volumes from `backup`, which need not be enabled. A restore logs in as root.
+workers:
+  # `backup` or `restore`.
+  run: ""
+  # Each new backup or restore needs a new name.
+  name: ""
+  count: 4
+  # Such as --with-settings, --instance-credentials or --max-rate=20MiB. They do not inherit backup.extraArgs.
+  extraArgs: []
+  resources:
+    requests: {cpu: "1", memory: 1Gi}
+
 # Runs `drover standby follow` as root, on the backups of another cluster. The fields are those of `backup`.
 standby:
   enabled: false

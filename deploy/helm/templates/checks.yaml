@@ -24,7 +24,7 @@
 {{- if and .Values.monitoring.scrape (not .Values.networkPolicy.monitors) }}
 {{- fail "the NetworkPolicy would block Prometheus: select its pods in networkPolicy.monitors" }}
 {{- end }}
-{{- if and .Values.backup.enabled .Values.backup.repository (not .Values.networkPolicy.extraEgress) }}
+{{- if and (or .Values.backup.enabled (.Values.workers).run) .Values.backup.repository (not .Values.networkPolicy.extraEgress) }}
 {{- fail "the NetworkPolicy would block backups: allow backup.repository in networkPolicy.extraEgress" }}
 {{- end }}
 {{- if and (.Values.standby).enabled .Values.standby.repository (not .Values.networkPolicy.extraEgress) }}
@@ -60,6 +60,19 @@
 {{- end }}
 {{- if and .enabled .repository (not .envSecret) (not (has "--instance-credentials" .extraArgs)) }}
 {{- fail (printf "%s.repository needs credentials: set %[1]s.envSecret, or add --instance-credentials to %[1]s.extraArgs" $pod) }}
+{{- end }}
+{{- end }}
+
+{{- if (.Values.workers).run }}
+{{- $backup := .Values.backup }}
+{{- if not .Values.workers.name }}
+{{- fail "the workers find their job by its name: set workers.name" }}
+{{- end }}
+{{- if eq (empty $backup.repository) (empty $backup.claim) }}
+{{- fail "the workers need one place: set either backup.repository or backup.claim" }}
+{{- end }}
+{{- if and $backup.repository (not $backup.envSecret) (not (has "--instance-credentials" .Values.workers.extraArgs)) }}
+{{- fail "the workers need credentials: set backup.envSecret, or add --instance-credentials to workers.extraArgs" }}
 {{- end }}
 {{- end }}
 

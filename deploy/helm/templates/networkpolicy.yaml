@@ -2,6 +2,7 @@
 {{- $policy := .Values.networkPolicy | default dict }}
 {{- $names := printf "%s, %[1]s-init, %[1]s-backup" $name }}
 {{- if (.Values.standby).enabled }}{{ $names = printf "%s, %s-standby" $names $name }}{{ end }}
+{{- if (.Values.workers).run }}{{ $names = printf "%s, %s-workers" $names $name }}{{ end }}
 {{- $own := printf "{matchExpressions: [{key: app.kubernetes.io/name, operator: In, values: [%s]}]}" $names }}
 {{- if $policy.enabled -}}
 apiVersion: networking.k8s.io/v1

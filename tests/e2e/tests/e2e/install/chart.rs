@@ -153,6 +153,34 @@ fn every_pod_uses_the_global_registry_the_pull_secrets_and_the_existing_secrets(
 }
 
 #[test]
+fn the_workers_of_a_backup_or_restore_run_as_an_indexed_job() {
+    let job = |set: &str| {
+        let objects =
+            with_everything(&format!("networkPolicy.enabled=true,monitoring.scrape=false,workers.name=a,{set}"));
+        assert!(spec(&objects, "NetworkPolicy", "drover")["podSelector"].to_string().contains("drover-workers"));
+        objects.into_iter().find(|object| object["spec"]["completionMode"] == "Indexed").unwrap()
+    };
+    let backup = job("workers.run=backup,workers.count=3");
+    assert!(backup["spec"]["completions"] == 3 && backup["spec"]["parallelism"] == 3);
+    let pod = &backup["spec"]["template"]["spec"];
+    let args = strings(&pod["containers"][0]["args"]).join(" ");
+    let expected = "backup create /var/backups/drover --share=a --worker=$(JOB_COMPLETION_INDEX) --workers=3 \
+        --label=drover --recipient=age1";
+    assert!(args.starts_with(expected), "{args}");
+    assert!(!pod["volumes"].to_string().contains("drover-root"));
+
+    let restore = job("workers.run=restore,workers.extraArgs={--with-settings},existingSecrets.identity=key");
+    let pod = &restore["spec"]["template"]["spec"];
+    assert_eq!(
+        strings(&pod["containers"][0]["args"]).join(" "),
+        "restore /var/backups/drover --share=a --worker=$(JOB_COMPLETION_INDEX) --workers=4 \
+         --identity=/etc/drover/certs/identity --with-settings"
+    );
+    assert!(pod["volumes"].to_string().contains("drover-root"));
+    assert_ne!(backup["metadata"]["name"], restore["metadata"]["name"], "a Job is immutable");
+}
+
+#[test]
 fn a_rendering_without_a_cluster_founds_none() {
     for flags in [&[][..], &["--is-upgrade"]] {
         let objects = documents(&run(template_of(&in_checkout("deploy/helm")).args(flags)));
@@ -261,6 +289,10 @@ fn mistaken_values_are_refused_by_name() {
         ("backup.repository=/var/backups", "/backup/repository"),
         ("backup.extraArgs={--with-tokens}", "needs encryption"),
         ("backup.every=1h 30m", "/backup/every"),
+        ("workers.run=verify", "/workers/run"),
+        ("workers.run=backup,backup.claim=a", "set workers.name"),
+        ("workers.run=restore,workers.name=a", "either backup.repository or backup.claim"),
+        ("workers.run=restore,workers.name=a,backup.repository=s3://backups", "the workers need credentials"),
         ("standby.enabled=true", "either standby.repository or standby.claim"),
         ("standby.enabled=true,standby.claim=a,backup.enabled=true,backup.claim=a", "follow its own backups"),
         ("terminationGracePeriodSeconds=30", "raise terminationGracePeriodSeconds to 80"),
