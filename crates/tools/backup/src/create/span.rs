@@ -30,10 +30,15 @@ impl Runner {
     ) -> Result<Vec<PartEntry>> {
         let mut entries = Vec::new();
         let mut next = Some(Position { backup: id.clone(), span, number: 0, after: None });
+        // Whether another runner may add parts that the listing `stored` lacks.
+        let mut has_rival = self.share.is_some();
         while let Some(mut position) = next {
-            if !stored.contains_key(&position.path()) && !self.wait_for_part(&position).await? {
+            let is_stored =
+                stored.contains_key(&position.path()) || (has_rival && self.wait_for_part(&position).await?);
+            if !is_stored {
                 let Some(taken) = self.write_parts(position, read.clone(), &mut entries).await? else { break };
                 position = taken;
+                has_rival = true;
             }
             let (index, entry) = self.stored_part(&position.path()).await?;
             if index.position != position {
@@ -47,15 +52,13 @@ impl Runner {
         Ok(entries)
     }
 
-    /// Returns whether another worker stores the part at `position`. If the span has earlier parts, their writer may
-    /// still be running, so this gives it some time instead of reading the same rows.
+    /// Returns whether another runner stores the part at `position`. If the span has earlier parts, their writer may
+    /// still be running, so a worker gives it some time instead of reading the same rows.
     async fn wait_for_part(&self, position: &Position) -> Result<bool> {
-        if self.share.is_none() {
-            return Ok(false);
-        }
+        let may_wait = self.share.is_some() && position.number > 0;
         let wait = Wait::new(self.takeover_delay);
         while !self.repository.exists(&position.path()).await? {
-            if position.number == 0 || !wait.tick().await {
+            if !may_wait || !wait.tick().await {
                 return Ok(false);
             }
         }
