@@ -18,7 +18,7 @@ impl Runner {
         Ok(retry!(client.record_backup(&chosen, &id, job.at, period, scope(job)))?)
     }
 
-    /// The label of an earlier backup in the series. Under another, a backup by hand would raise an alert of its own.
+    /// The label of an earlier backup in the series. With a new label, a manual backup would later raise an alert.
     async fn series_label(&self, client: &Client, job: &BackupJob) -> Result<Option<String>> {
         let mut records = retry!(client.last_backups())?;
         let catalog = self.repository.catalog().await?;
@@ -27,7 +27,8 @@ impl Runner {
         Ok(records.into_iter().max_by_key(|last| (last.period.is_some(), last.at)).map(|last| last.repository))
     }
 
-    /// A digest, so that nodes learn no path. It covers the keys, or a backup of a few would hide the lack of the others.
+    /// A digest, so that nodes learn no path. It includes the range, or a partial backup would silence the alert for a
+    /// missing full one.
     fn default_label(&self, BackupJob { keyspace, range, .. }: &BackupJob) -> String {
         let location = self.repository.canonical_name();
         let keyspace = keyspace.as_deref().unwrap_or_default();

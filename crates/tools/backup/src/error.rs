@@ -1,4 +1,4 @@
-//! What can go wrong, by who has to act.
+//! The errors of backups and restores.
 
 use drover_client::Reason;
 
@@ -6,7 +6,7 @@ use crate::Id;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Parts of the messages of [`Error::Store`] that waiting does not help with. The first two are about credentials.
+/// Substrings that mark an [`Error::Store`] as permanent. The first two are about credentials.
 const STORE_REFUSALS: [&str; 9] = [
     "the credentials were rejected",
     "AccessDenied",

@@ -1,7 +1,7 @@
-//! Which keys one revert has handled, whichever process and range it ran with.
+//! Records which keys a revert has handled, across all its runs and ranges.
 //!
-//! Each key that the job writes or skips gets a marker, which lies beside it and lasts as long as its history. No two
-//! commits share a timestamp, so a version is the job's own exactly if its marker has the same.
+//! Each key that the job writes or skips gets a marker: a neighbouring key that lasts as long as the key's history. No
+//! two commits share a timestamp, so the revert wrote a version if its marker has that version's timestamp.
 
 use std::sync::atomic::AtomicBool;
 
@@ -14,7 +14,7 @@ pub struct Markers {
     job: Timestamp,
     /// The prefixes under which the job cannot write.
     refused: Vec<Bytes>,
-    /// Whether this run writes markers, which are hidden ones. Every run also reads the listed ones of older releases.
+    /// Whether this run writes markers. It writes the hidden form, and also reads the listed form of older releases.
     pub is_writing: bool,
     /// Whether this run has read a marker.
     pub any_found: AtomicBool,

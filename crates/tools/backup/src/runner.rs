@@ -1,4 +1,4 @@
-//! What backups and restores share: both ends, the limits and the progress.
+//! The state of a backup or restore: the repository, the cluster, the limits and the progress.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,7 +143,7 @@ impl Runner {
         self.progress.update(|status| status.job = job.filter(|_| !self.is_dry_run).cloned());
     }
 
-    /// Ends a job that cannot succeed, so that it protects no files.
+    /// Retires a job that cannot succeed, so that a prune may delete the files that it would have needed.
     pub(crate) async fn give_up(&self, id: &Id) -> Result<()> {
         self.set_resumable(None);
         self.repository.record(&[Fact::Retired(id.clone())]).await

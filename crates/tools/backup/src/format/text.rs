@@ -89,7 +89,8 @@ impl Text for Interval {
         (self.start().to_json(), self.end().as_key().map(Bytes::to_json))
     }
 
-    fn from_json((start, end): Self::Json) -> Result<Self, String> {
+    fn from_json(json: Self::Json) -> Result<Self, String> {
+        let (start, end) = json;
         let end = end.map(Bytes::from_json).transpose()?.map_or(End::Unbounded, End::Key);
         Interval::new(Bytes::from_json(start)?, end).map_err(|error| error.to_string())
     }

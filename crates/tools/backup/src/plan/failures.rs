@@ -1,13 +1,13 @@
-//! When a failing schedule gives up.
+//! Decides when a failing schedule exits.
 
 use std::time::Duration;
 
 use crate::{Error, Status};
 
-/// Refusals end a schedule after both this many in a row and this time, in which credentials may be renewed.
+/// A schedule exits after this many refusals in a row, but not before this time, so that credentials can be renewed.
 const REFUSALS: u32 = 5;
 const REFUSED_FOR: Duration = Duration::from_secs(10);
-/// The most that one attempt counts for. A long backup that fails twice was not failing in between.
+/// The most that one attempt adds to the length of an outage. A long backup makes progress between its failures.
 const MAX_ATTEMPT: Duration = Duration::from_secs(300);
 
 /// The failures of a schedule since its last success.

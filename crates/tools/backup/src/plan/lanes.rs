@@ -6,7 +6,7 @@ use drover_client::{End, GroupId, Interval};
 use super::pieces::{Piece, PieceKeys};
 use crate::RestoreJob;
 
-/// With more, a lane's share of the memory would not keep its group busy.
+/// With more lanes, each would have too little memory to keep its group busy.
 const MAX_LANES: usize = 32;
 
 /// Consecutive keys of a piece that one group owns.

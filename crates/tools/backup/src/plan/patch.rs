@@ -1,4 +1,4 @@
-//! Whether a key in use gets an old value back.
+//! Decides whether a revert or a restore in place writes an old value to a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,7 +94,7 @@ pub struct Rules {
     pub cutoff: Timestamp,
     /// When the job began, at or after the cutoff. Expiry is evaluated at this time.
     pub began: Timestamp,
-    /// Whether to take the job's writes back.
+    /// Whether to undo the job's writes.
     pub undo: bool,
 }
 
@@ -107,15 +107,15 @@ pub struct Edit<'a> {
     pub outcome: Outcome,
 }
 
-/// What the versions of a key after the cutoff amount to.
+/// A summary of a key's versions after the cutoff.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Later {
     versions: u64,
-    /// Whether the newest has the state that is to be written.
+    /// Whether the newest version already has the state to write.
     is_done: bool,
-    /// Whether the oldest has the state that the job plans.
+    /// Whether the oldest version has the state that the job writes.
     is_planned: bool,
-    /// When the oldest committed.
+    /// The commit timestamp of the oldest version.
     oldest: Timestamp,
     /// When the job wrote or skipped the key.
     pub marker: Option<Timestamp>,

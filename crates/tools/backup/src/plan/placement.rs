@@ -12,7 +12,7 @@ use super::survey::Sample;
 /// that cross it slower, so it must save more than a few seconds.
 const SMALLEST_SHARE_DIVISOR: u64 = 32;
 
-/// The most groups that a restore of `bytes` is worth.
+/// The most groups over which a restore of `bytes` is spread.
 pub fn most_groups(bytes: u64, group_bytes: u64) -> usize {
     (bytes / group_bytes.div_ceil(SMALLEST_SHARE_DIVISOR).max(1)) as usize
 }
@@ -29,7 +29,7 @@ pub struct Placement<'a> {
 }
 
 impl<'a> Placement<'a> {
-    /// Leaves out what pinned groups own.
+    /// Leaves out the ranges of pinned groups.
     pub fn new(mut target: Vec<Interval>, samples: Vec<Sample>, routes: &'a [Route], groups: &[GroupInfo]) -> Self {
         let is_pinned = |route: &&Route| groups.iter().any(|group| group.pinned && group.group_id == route.group_id);
         for keys in routes.iter().filter(is_pinned).filter_map(keys_of) {

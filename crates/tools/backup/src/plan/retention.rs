@@ -14,7 +14,7 @@ const TOMBSTONES: usize = 1_000;
 /// What a prune retires. The newest complete backup of each series stays, unless its lineage is abandoned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Retention {
-    /// Keep this many complete backups of each series. One that only closes a chain stays as long as the one before it.
+    /// Keep this many complete backups of each series. An incremental backup that only closes a chain is not counted.
     Last(u32),
     /// Keep the backups whose snapshot is at most `age` old.
     For { age: Duration, now_unix_ms: u64 },
@@ -42,7 +42,7 @@ impl Retention {
         let mut retired = Vec::new();
         let mut series_of_parents = BTreeMap::<&Id, usize>::new();
         for job in catalog.complete().map(|backup| &backup.job) {
-            // Only a child tells that a plain range from before an upgrade is the one that is hidden since.
+            // An upgrade hides the range, so a plaintext range matches a hidden one only through the parent link.
             let known = series_of_parents.remove(&job.id);
             let series = match known.or_else(|| ranks.iter().position(|(first, ..)| first.same_series(job))) {
                 Some(series) => series,

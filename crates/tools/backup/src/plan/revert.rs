@@ -1,4 +1,4 @@
-//! Whether the name of a keyspace meant the same keyspace at the time that a revert returns to.
+//! Checks that a keyspace already existed at a revert's target time, and was not dropped and created again since.
 
 use drover_client::{AuditEvent, Timestamp};
 use drover_types::escape;

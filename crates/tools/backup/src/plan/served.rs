@@ -26,7 +26,7 @@ pub struct ServedPiece {
     pub rules: &'static Protocol,
 }
 
-/// Whether the rows that `keyspace` had at `at` are not a state that its clients saw under the recorded mapping.
+/// Whether `keyspace` cannot be restored to `at`, because its creation, import or restore had not ended by then.
 pub fn is_unusable(keyspace: &Keyspace, at: Timestamp) -> bool {
     // Only the first mapping has base 1, and the keyspace had no rows before it.
     let is_later = |revisions: Revisions| revisions.origin > at && revisions.base > 1;
@@ -34,7 +34,7 @@ pub fn is_unusable(keyspace: &Keyspace, at: Timestamp) -> bool {
     keyspace.served.as_ref().is_some_and(|served| served.importing || opened_later(served))
 }
 
-/// The row that says that all rows of `job` are written. It omits the job's id, which a read-only repository lacks.
+/// The marker row that a restore writes after all others. It omits the job's id, which a read-only repository lacks.
 pub fn mark(job: &RestoreJob) -> Row {
     let value = format!("{} {}", job.backup, job.at);
     Row { key: MARK_KEY.into(), commit_ts: job.at, value: Some(value.into()), expire_at: None }
@@ -90,7 +90,7 @@ impl ServedPiece {
         )
     }
 
-    /// Stores the revisions that a row's commit timestamp stood for. Drops the rows that concern only their cluster.
+    /// Stores a row's revisions in its value, because its commit timestamp will change. Drops cluster-local rows.
     pub fn convert(&self, mut row: Row) -> Option<Row> {
         let Some(revisions) = self.revisions else {
             return self.rules.restores_unchanged(&row.key).then_some(row);

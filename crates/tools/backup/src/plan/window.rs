@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-/// A batch has queued if it takes this much longer than twice the fastest one.
+/// A batch counts as queued if its latency exceeds twice the lowest latency by this much.
 const QUEUEING: Duration = Duration::from_millis(300);
-/// One batch is sent while another commits.
+/// The smallest window still sends one batch while another commits.
 const MIN_BATCHES: usize = 2;
 
 /// A congestion window. It shrinks by one for each batch that queued, and grows by one for each window that did not.

@@ -18,7 +18,7 @@ impl Budget {
         (total / self.0.load(Relaxed)).max(1)
     }
 
-    /// Leaves this lane's share to the others.
+    /// Returns this lane's share, which raises that of the others.
     pub fn release(self) {
         self.0.fetch_sub(1, Relaxed);
     }

@@ -34,7 +34,7 @@ pub struct Rows<'a> {
     pass: Option<Pass>,
 }
 
-/// One pass of the merge. A part moves down these fields.
+/// One pass of the merge. A part goes through the fields in order: its index is read, then its blocks, then merged.
 struct Pass {
     /// The first part whose index has not been requested.
     next_part: usize,

@@ -1,4 +1,4 @@
-//! Takes a served keyspace from its clients for a restore, and gives it back.
+//! Detaches a served keyspace for a restore, and attaches it afterwards.
 //!
 //! The target is never quite empty: a node writes leases and the like to each keyspace that it serves. The restore
 //! therefore refuses only a keyspace with a client's data, and deletes the other rows once it has detached it.
@@ -80,7 +80,7 @@ impl Runner {
         // conflicts with such a row.
         let at = self.cluster.now().await?;
         if self.served(name).await?.is_some_and(|found| found.importing) {
-            // Another run has begun meanwhile. It can be one of this job only if this is a resume.
+            // Another run has started an import meanwhile. It can belong to this job only if this run is a resume.
             return if is_resumed { Ok(true) } else { not_empty(name) };
         }
         let Some(deletions) = self.leftovers(name, at, must_stay).await? else { return Ok(false) };

@@ -73,7 +73,7 @@ impl Claim {
         self.check_limits(&runner, &job, &sources).await?;
 
         // Save the position first, so that a crash leaves the rows marked partial.
-        self.is_spent = true;
+        self.may_have_writes_in_flight = true;
         self.position = during;
         self.progress.source = applied.cluster.clone();
         self.progress.period_ms = Period::of(catalog, &target.job).ms;
@@ -145,12 +145,12 @@ impl Claim {
             None => Vec::new(),
         };
         self.publish().await?;
-        self.is_spent = false;
+        self.may_have_writes_in_flight = false;
         Ok(warnings)
     }
 
     async fn finish_keyspaces(&mut self) -> Result<()> {
-        self.is_spent = true;
+        self.may_have_writes_in_flight = true;
         let Some(staged) = self.position.staged.take() else { return Ok(()) };
         match self.position.renumbering.take() {
             Some(settings) => self.connection.finish_renumbering(self.applied()?, &staged, &settings).await,

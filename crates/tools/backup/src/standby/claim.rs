@@ -26,7 +26,7 @@ pub(super) struct Claim {
     pub progress: StandbyProgress,
     pub position: Position,
     /// Whether a write of this epoch may still be in flight.
-    pub is_spent: bool,
+    pub may_have_writes_in_flight: bool,
     /// Set while the backups exceed the cluster's limits.
     pub misfit: Option<Misfit>,
 }
@@ -48,8 +48,16 @@ impl Claim {
         let connection = Connection::new(retry!(connection.client.as_follower(epoch))?, connection.actor.clone());
         let version = status.version;
         let (progress, position) = Default::default();
-        let mut claim =
-            Self { connection, epoch, version, promotes, progress, position, is_spent: false, misfit: None };
+        let mut claim = Self {
+            connection,
+            epoch,
+            version,
+            promotes,
+            progress,
+            position,
+            may_have_writes_in_flight: false,
+            misfit: None,
+        };
         let taken = claim.send(if promotes { Step::Promote } else { Step::Follow }).await?;
         // A client may have written until the claim took effect.
         if taken.untouched

@@ -128,10 +128,12 @@ impl Follower {
 
     async fn follow(&mut self, status: &Standby) -> Result<Step> {
         let catalog = self.runner.repository.catalog().await?;
-        let claim = match self.claim.take().filter(|claim| !claim.is_spent && claim.version == status.version) {
-            Some(claim) => claim,
-            None => Claim::take(&self.connection, status, false).await?,
-        };
+        let claim =
+            match self.claim.take().filter(|claim| !claim.may_have_writes_in_flight && claim.version == status.version)
+            {
+                Some(claim) => claim,
+                None => Claim::take(&self.connection, status, false).await?,
+            };
         let target = self.target(&catalog, Some(&claim.progress));
         let claim = self.claim.insert(claim);
         let (target, warning) = target?;
@@ -141,7 +143,7 @@ impl Follower {
             true => Step::Idle { warning, pause: self.poll.pause(now) },
             false => Step::Applied(Box::new(claim.apply(&self.runner, &catalog, target).await?)),
         };
-        // Last, so that a failure keeps no backup from being applied. An obstacle matters only to a promotion.
+        // Do this last, so that its failure does not stop a backup from being applied. Only a promotion needs it.
         claim.renumber().await?;
         Ok(step)
     }

@@ -80,7 +80,7 @@ impl Claim {
 
     /// Copies the rows of `keyspaces` into their `staged` ones, and commits to putting them back.
     async fn stage(&mut self, keyspaces: &[Keyspace], staged: &[Staged]) -> Result<()> {
-        self.is_spent = true;
+        self.may_have_writes_in_flight = true;
         for (old, one) in keyspaces.iter().zip(staged) {
             self.connection.set_up_keyspace(&Keyspace { name: one.keyspace.clone(), ..Keyspace::default() }).await?;
             self.connection.copy_rows(&old.name, &one.keyspace, &one.keys).await?;
