@@ -1,4 +1,4 @@
-//! Audit events that a node reports, for what a client does outside the catalog.
+//! Audit events that a node reports, for client actions that do not change the catalog.
 
 /// The text of an audit event that a node reports. `details` must be unique, because equal text counts as a retry.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -9,8 +9,8 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// The actions that the catalog's own commands and a recovery record. Apply decides by this list, so a new one must
-    /// differ from every action that a node has ever reported.
+    /// The actions that the catalog's own commands and a recovery record. Apply treats every other action as reported
+    /// by a node. So that old logs replay identically, never add an action that a node has ever reported.
     #[rustfmt::skip]
     const CATALOG_ACTIONS: &[&str] = &[
         "bootstrap", "recover", "descend", "freeze", "unfreeze", "read-compat", "set-policy", "timestamp-step",

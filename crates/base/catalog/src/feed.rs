@@ -45,7 +45,7 @@ pub struct Feed {
     pub broken: Option<String>,
 }
 
-/// What the default group's leader has found out about one feed.
+/// One feed's state, as the default group's leader has read it from the feed's row and its groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FeedUpdate {
     /// See [`Feed::id`].
@@ -63,15 +63,16 @@ pub enum FeedCommand {
     Create(Feed),
     /// Deletes a feed.
     Drop(FeedName),
-    /// Raises or breaks feeds.
+    /// Raises the timestamps of feeds, or marks them as broken.
     Update(Vec<FeedUpdate>),
     /// Adds the feeds of another cluster as broken ones. On a standby, they replace all others.
     Inherit(Vec<FeedName>),
 }
 
 impl Feed {
-    /// Whether creating this feed may hide that its consumer has only changed its user, because one of `feeds` has its
-    /// name, keyspace and range. The range of another cluster's feed is unknown, so there the name suffices.
+    /// Whether one of `feeds` has this feed's name, keyspace and range. Its consumer has then probably moved to another
+    /// user, and a new feed would skip changes. The range of another cluster's feed is unknown, so there the name
+    /// suffices.
     ///
     /// A feed without an owner passes to the creator with its position, so then nothing is missed.
     pub fn may_replace_one_of(&self, feeds: &[Arc<Feed>]) -> bool {

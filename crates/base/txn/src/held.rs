@@ -23,8 +23,8 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Reserves `keys` for `duration`, with renewals if that exceeds one lease. A run that hangs thus holds off the
-    /// writers no longer than that.
+    /// Reserves `keys` for `duration`, with renewals if that exceeds one lease. If the run hangs, it blocks other
+    /// writers for at most `duration`.
     pub async fn take(
         backend: &Arc<dyn Backend>,
         id: TxnId,
@@ -38,7 +38,7 @@ impl Held {
         let renewals = (duration > reservation.lease()).then(|| {
             let (stop, stopped) = oneshot::channel();
             let until = Instant::now() + (duration - reservation.lease());
-            // A task of its own, because the caller's work may block its thread.
+            // Renew in a separate task, because the caller's work may block its thread.
             (stop, tokio::spawn(renew(Arc::clone(&backend), reservation.clone(), until, stopped)))
         });
         Self { backend, reservation, renewals }

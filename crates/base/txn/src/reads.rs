@@ -81,7 +81,8 @@ impl Transaction {
         let ScanOptions { reverse, keys_only, rows, bytes } = options;
         let (start_ts, _snapshot_lock) = self.read_at().await;
         let stored = self.inner.lock().stored_part(&interval, reverse);
-        // A repeated scan begins with a deleted row, and the caller has probably deleted the last scan's rows too.
+        // Fetch extra rows if the range begins with a buffered delete. The caller is probably scanning and deleting in
+        // a loop, so more of the stored rows will be hidden.
         let rows = if rows > 0 && stored != interval { rows.saturating_mul(2).saturating_add(1) } else { rows };
         let mut request = ScanPageRequest {
             interval: stored,

@@ -66,7 +66,7 @@ impl Coordinator {
             if let Some(at) = self.standby_snapshot(deadline).await? {
                 return Ok(at);
             }
-            // The node may learn of a fence only with the timestamp.
+            // Get the timestamp first, because the oracle's response may be what tells this node of a fence.
             let at = self.next_timestamp(deadline).await?;
             if !self.is_fenced() {
                 return Ok(at);
@@ -105,8 +105,8 @@ pub(crate) fn check_latest(latest: Option<Timestamp>, whole: Option<Timestamp>) 
 }
 
 /// Makes the client retry a read of the latest data if the current map, `now`, shows that the node chose an invalid
-/// snapshot. The node may have learned only during the read of a fence, or a pending break may have
-/// taken effect while the read waited.
+/// snapshot. That happens if the node learned of a fence only during the read, or if a restore or a promotion took
+/// effect meanwhile.
 pub(crate) fn check_present<T>(was_fenced: bool, now: &Keyspaces, answer: Result<T, Error>) -> Result<T, Error> {
     let is_overtaken = match &answer {
         Ok(_) => !was_fenced && now.standby().is_some(),

@@ -12,8 +12,8 @@ use crate::cluster::{Cluster, Node};
 
 /// What a write costs each replica.
 const WRITE_COST: f64 = 5.0;
-/// A commit in one group is one write, and one across two groups is two in each. This is each group's half of the
-/// difference.
+/// The extra writes per group of a commit across two groups. It takes four writes, and a commit in one group takes one:
+/// (4 - 1) / 2.
 pub(crate) const CROSSING_WRITES: f64 = 1.5;
 
 /// Units of load per second.
@@ -28,7 +28,7 @@ impl Work {
         Self { reads: load.saturating_sub(write_load) as f64, writes: write_load as f64 }
     }
 
-    /// What each of two groups does in addition if this load of transactions crosses between them.
+    /// The extra work of each of two groups if `load` of their transactions cross between them.
     pub fn crossing(load: u64) -> Self {
         Self { reads: 0.0, writes: CROSSING_WRITES * load as f64 }
     }

@@ -45,7 +45,7 @@ pub(crate) struct Round {
     index: u64,
     /// How many rounds before this one were restarted.
     restarts: u32,
-    /// Dangles once every file has been sent.
+    /// The snapshot's checkpoint, which is dropped once every file has been sent.
     checkpoint: Weak<()>,
     pub restart: Notify,
 }

@@ -22,7 +22,8 @@ fn prepare_of(op: &WriteOp) -> Option<&TxnPrepare> {
     if let TxnWrite::Prepare(prepare) = step.as_ref() { Some(prepare) } else { None }
 }
 
-/// A prepare may hold locks in other groups, and fails anyway unless the key is blind.
+/// Whether `prepare` may wait for `lock`. Waiting helps only for a blind key, and it must not deadlock, because the
+/// transaction may hold locks in other groups.
 fn may_wait(prepare: &TxnPrepare, lock: &LockInfo) -> bool {
     let index = prepare.mutations.iter().position(|mutation| mutation.key == lock.key);
     index.is_some_and(|index| prepare.is_blind(index)) && blind::may_wait(prepare.start_ts, prepare.txn.id, lock)

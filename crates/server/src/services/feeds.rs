@@ -59,7 +59,8 @@ pub(super) fn inherit_command(names: Vec<v1::FeedName>) -> FeedCommand {
     FeedCommand::Inherit(names.into_iter().map(|v1::FeedName { owner, name }| FeedName { owner, name }).collect())
 }
 
-/// The lag above which a feed breaks. Within the retention it keeps nothing, so that is no reason.
+/// The lag above which a feed breaks. It is at least the retention, because a feed within the retention keeps no extra
+/// history.
 pub(crate) fn max_lag(config: &Config) -> Duration {
     config.watch.feed_max_lag.max(config.storage.gc_retention)
 }

@@ -25,7 +25,7 @@ const AMPLIFICATION: u64 = 16;
 const BACKLOG_SECONDS: u64 = 120;
 /// Compactions run at full speed from this many L0 files. They start at 8, and writes slow down at 20.
 const URGENT_FILES: u64 = 14;
-/// Time that a compaction may make up for, so that its own work does not add to its pauses.
+/// How far `due` may lag behind the clock. The time that a compaction spends working then counts towards its pause.
 const SLACK: Duration = Duration::from_millis(20);
 
 /// What one store's compactions have yet to do.
@@ -58,7 +58,7 @@ pub(crate) struct CompactionPace {
     written: AtomicU64,
     /// Whether a compaction has run since the last update.
     is_used: AtomicBool,
-    /// When the bytes read so far are paid for.
+    /// The time at which the pace allows the bytes that have been read so far.
     due: Mutex<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! Commands on feeds, and what the other commands must respect of them.
+//! Applies the commands on feeds, and the checks that protect feeds from other commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,8 @@ impl Evaluator<'_> {
         if !owner.is_empty() && feeds.keys().filter(|name| name.owner == *owner).count() >= MAX_FEEDS_PER_USER {
             return refuse(format!("user {owner} has {MAX_FEEDS_PER_USER} feeds, which is the limit; drop one first"));
         }
-        // A consumer that starts to present credentials keeps its feed. A new one would skip the changes in between.
+        // A feed that was created without credentials passes to the first user that opens it. Creating a new feed
+        // instead would skip the changes since the old one's position.
         let ownerless = feeds.get(&FeedName { owner: String::new(), name: new.name.name.clone() });
         if let Some(old) = ownerless.filter(|old| (old.keyspace, &old.keys) == (new.keyspace, &new.keys)) {
             return Ok(vec![delete(&old.name), put(Feed { name: new.name.clone(), ..Feed::clone(old) })]);

@@ -59,8 +59,8 @@ pub(super) struct Row {
     /// The end of the last acknowledged batch.
     #[prost(message, required, tag = "2")]
     pub position: Position,
-    /// The token's position in this consumer's last commit that had writes and acknowledged events. That token may be of
-    /// a later batch without events.
+    /// The position that this consumer last acknowledged in a transaction with writes, if that covered any events. It
+    /// may be the end of a later batch without events.
     #[prost(message, optional, tag = "3")]
     pub applied: Option<Position>,
     /// Whether no consumer has acknowledged anything yet.

@@ -28,7 +28,8 @@ pub(super) type Changes = BTreeMap<u64, Option<Row>>;
 
 impl Coordinator {
     /// Makes a new consumer the only one of `feed`, and returns its token at the acknowledged position. Also returns
-    /// whether the feed is new. That lasts until an acknowledgement, because the response to its creation may be lost.
+    /// whether the feed is new. A feed counts as new until its first acknowledgement, because the response to its
+    /// creation may be lost.
     ///
     /// # Errors
     /// If the feed was dropped or has broken meanwhile, or as any write.
@@ -38,7 +39,7 @@ impl Coordinator {
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(Token, bool), Error>> {
         async move {
-            // The first feed of a cluster waits here for the marker.
+            // Before a cluster's first feed, the catalog must reserve the key prefix of keyspaces. This waits for that.
             self.routes_for(KeyspaceId::FEEDS, deadline).await?;
             let consumer = rand::rng().random::<u64>();
             let mut position = Position::default();
@@ -50,7 +51,8 @@ impl Coordinator {
                 Ok(Changes::from([(feed.id, Some(row))]))
             };
             let opened_ts = self.change_rows(&[feed.id], take, deadline).await?.raw();
-            // A missing row may have been deleted with its feed, which must not start over.
+            // The row may be missing because its feed was dropped or has broken. Check the catalog, or a new row would
+            // restart that feed.
             self.check_live(&[feed.id], deadline).await?;
             let last_events = position.clone();
             Ok((Token { feed: feed.id, consumer, opened_ts, last_events, position, has_events: false }, is_new))
@@ -156,7 +158,7 @@ impl Coordinator {
         at: Timestamp,
         deadline: Instant,
     ) -> Result<Rows, Error> {
-        // Without the marker there are no rows, and a read would wait for it.
+        // No row exists until the key prefix of keyspaces is reserved, and a read would wait for that.
         let is_reserved = self.routes().peek().keyspaces().is_reserved();
         if !is_reserved && !Box::pin(self.confirmed_routes(deadline)).await?.keyspaces().is_reserved() {
             return Ok(Rows::new());
@@ -196,7 +198,8 @@ impl Coordinator {
         self.call(op.in_keyspace(KeyspaceId::FEEDS), deadline).await
     }
 
-    /// A broken feed has no row either. Only the catalog can tell it from a dropped one.
+    /// Replaces `FEED_NOT_FOUND` with `FEED_BROKEN` if the catalog lists the feed as broken. Neither a broken nor a
+    /// dropped feed has a row.
     pub(super) async fn explain<T>(
         &self,
         result: Result<T, Error>,
@@ -219,7 +222,7 @@ impl Coordinator {
     }
 }
 
-/// Of several tokens of one feed, the furthest counts.
+/// Computes the rows after acknowledging `tokens`. If a feed has several, the one with the highest position applies.
 pub(super) fn acknowledge(tokens: &[Token], rows: &Rows, with_writes: bool) -> Result<Changes, Error> {
     let mut tokens = Vec::from_iter(tokens);
     let mut changes = Changes::new();

@@ -68,7 +68,7 @@ impl Coordinator {
             let mut rows = self.read_rows(None, now, deadline).await?;
             let status = |feed: Arc<Feed>| {
                 let mut position = rows.remove(&feed.id).map_or_else(|| Position::first(&feed), |row| row.position);
-                // A client can edit its token.
+                // Cap the position at the present, because a client can forge a token with a future one.
                 position = position.min(Position::new(now, None));
                 let lag = Duration::from_millis(now.physical().unix_ms() - position.ts().physical().unix_ms());
                 FeedStatus { feed, position, lag }
@@ -78,8 +78,8 @@ impl Coordinator {
         .boxed()
     }
 
-    /// Finds the feeds that have advanced or can no longer continue. A feed whose groups do not answer before the
-    /// deadline is only raised.
+    /// Finds the feeds that have advanced or can no longer continue. If a feed's groups do not answer before the
+    /// deadline, its update has the new position, but never breaks it.
     ///
     /// # Errors
     /// As any read.
@@ -148,7 +148,7 @@ impl Coordinator {
             }
             checked => checked?,
         }
-        // A group gives up the history of all its part of the range at once, so one key of each route tells.
+        // Probe one key of each route. That suffices, because a group discards the history of a whole route at once.
         let mut keys = Vec::new();
         for span in spans.iter().filter(|_| asks_groups && guards::on(Guard::FeedHistoryChecked)) {
             let stored = span.stored();

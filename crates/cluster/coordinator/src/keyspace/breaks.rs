@@ -39,7 +39,8 @@ pub(super) fn check(
         }
     };
     let mut later = breaks.iter().rev().take_while(|one| at < one.oldest);
-    // A recovery keeps a port's keyspace attached, so having been open proves nothing there.
+    // A break does not apply if a port already served the keyspace at that time. The exception is a recovery's break,
+    // because the keyspace stays attached through a recovery.
     let is_exempt = |one: &Break| one.readable_until.is_none() && named.is_some_and(|keyspace| was_open(keyspace, at));
     let has_keys = |one: &Break| one.ranges.is_empty() || one.ranges.iter().any(is_read);
     match later.find(|one| one.refuses(at) && has_keys(one) && !is_exempt(one)) {

@@ -1,4 +1,5 @@
-//! Checks what a split for CPU has done. The planner's cost model misses some things, such as the latency of commits.
+//! Measures the throughput after a split for CPU, so that a harmful split can be undone. The planner's cost model
+//! misses some things, such as the latency of commits.
 
 use std::time::Duration;
 
@@ -11,9 +12,10 @@ use crate::cpu::{Cpu, GAP_PERCENT};
 use crate::figures::is_below;
 use crate::work::CROSSING_WRITES;
 
-/// A split did harm if its groups serve less than this percentage of their earlier load,
+/// A split did harm if its groups serve less than this percentage of their earlier load.
 const HARM_PERCENT: u64 = 85;
-/// unless their busiest node is this many points less busy, which shows that the clients ask for less.
+/// A lower load is no harm if the busiest node's CPU has also fallen by this many percentage points. The clients then
+/// send fewer requests.
 const EASED_PERCENT: u64 = 10;
 
 /// A split whose outcome is unknown or harmful.
@@ -27,7 +29,7 @@ pub(crate) struct Trial {
     percent: u64,
     /// How long the move has taken. The compactions that it leaves behind, and a move back, take about as long.
     pub moved_for: Duration,
-    /// What they serve now, and for how long that has been too little.
+    /// The groups' current load, and for how long it has been below the threshold of harm.
     harm: Option<(u64, Duration)>,
 }
 
@@ -60,7 +62,7 @@ impl Trial {
     /// Returns whether the trial goes on.
     pub(super) fn observe(&mut self, catalog: &Catalog, observations: &Observations, elapsed: Duration) -> bool {
         if catalog.is_held_by_job(&self.interval) {
-            // The move back does not count.
+            // Measure only the original move, not one that undoes it.
             if self.harm.is_none() {
                 self.moved_for += elapsed;
             }
@@ -105,7 +107,7 @@ impl Trial {
     }
 }
 
-/// A group's load without the further steps of the commits that cross groups, which serve no further client.
+/// A group's load in client requests. It excludes the extra steps of commits that cross groups.
 fn served(group: &v1::GroupStatistics) -> Option<u64> {
     let is_foreign = |link: &&v1::RouteLink| group.routes.iter().all(|route| route.route_id != link.route_id);
     let crossing: u64 =

@@ -24,7 +24,7 @@ pub(super) struct Destination<'a> {
     pub is_new: bool,
 }
 
-/// A move that gains.
+/// A move that lowers the busiest node's work.
 pub(super) struct Gain {
     /// Lower is better.
     pub score: f64,
@@ -52,10 +52,12 @@ pub(super) fn evaluate(
     if 1.0 - peak <= required * (1.0 + (WRITES_MARGIN - 1.0) * replicated) {
         return Err(format!("no split gains enough: {figures}"));
     }
-    // What exceeds the aim would have to move again. It counts twice, because it has also lowered the peak.
+    // Penalize load above `aim` twice: it would have to move again, and it makes the donor's predicted work look lower
+    // than it should.
     let excess = (1.0 - aim as f64 / piece.figures.load.unwrap_or(0).max(1) as f64).max(0.0) * (1.0 - donor);
     let price = if to.is_new { (MAX_RATIO - MAX_RATIO_IF_NEW) * (1.0 + replicated) } else { 0.0 };
-    // The peak has only one node's part of the commits that cross. They also cost the other nodes, and take longer.
+    // Penalize commits that would cross groups. The peak includes their cost on one node only, but they also cost the
+    // other nodes, and take longer.
     let crossing = 2.0 * Work::crossing(piece.crossing).writes / piece.figures.load.unwrap_or(0).max(1) as f64;
     Ok(Gain { score: peak + 2.0 * excess + price + crossing, figures })
 }
@@ -74,21 +76,23 @@ fn ratios(cluster: &Cluster, source: &Group, piece: &Piece, to: &Destination) ->
     let mut peak = 0.0;
     for (node, change) in shift.nodes(cluster) {
         let modelled = node.level_with(change).map(|after| after / level);
-        // Commits that start to cross must not make a node look like a receiver, whose estimate may be lower.
+        // Leave out the cost of newly crossing commits when deciding whether this node receives work. A receiver may
+        // get a lower estimate, which that cost alone must not earn it.
         let groups = u8::from(source.members.contains(&node.id)) + u8::from(to.members.contains(&node.id));
         let received = change - f64::from(groups) * crossing.cost();
         let ratio = if node.id == donor.id {
             relieved = modelled?;
             relieved
         } else if received > NEGLIGIBLE * cost {
-            // Its own requests may be cheaper than the donor's, which only its CPU shows. A narrow gap proves nothing,
-            // because every follower has one, and a join would undo a split that relies on it.
+            // This node's requests may be cheaper than the donor's, which only its measured CPU shows. Trust that only
+            // if it is far below the donor's: every follower is slightly below, and a join would undo a split that
+            // relied on so small a difference.
             let measured = node.percent_with(change, donor)? as f64 / percent as f64;
             let is_wide = node.stays_idle && node.cpu?.own_percent() + WIDE_GAP_PERCENT <= percent;
             if is_wide { modelled?.min(measured) } else { modelled? }
         } else {
-            // A node that is busy with other groups gets its own relief, and must not prevent the donor's. It counts as
-            // no busier than the donor would be as a follower.
+            // Cap the estimate at what the donor would do as a follower. If other groups keep this node busy, a
+            // separate move relieves it, so they must not block this one.
             modelled.unwrap_or(f64::MAX).min((cost - source.work?.reads + change) / cost)
         };
         peak = f64::max(peak, ratio);

@@ -17,7 +17,7 @@ use crate::{Rule, Subject};
 
 /// Fewer crossing transactions a second are not worth a move, and their share is mostly chance.
 pub(crate) const MIN_CROSSING: u64 = 5;
-/// Nor are those that add less than this share to their route's work.
+/// Crossing transactions are not worth a move either if they add less than this share to their route's work.
 const MIN_COST_SHARE: f64 = 0.05;
 /// The most routes that are evaluated together.
 const MAX_LINKED_ROUTES: usize = 64;
@@ -33,7 +33,7 @@ pub(super) fn run(round: &mut Round) {
     let cluster = round.cluster;
     let wait = cluster.policy.duration(PolicySetting::GroupCooldown).max(shortage_wait(cluster.policy));
     let mut ties: Vec<Tie> = linked_routes(cluster).filter_map(|route| tie(cluster, route)).collect();
-    // Of a table and its index, the smaller moves.
+    // Try the smallest routes first, so that an index moves to its table and not the reverse.
     ties.sort_by_key(|tie| cluster.groups[&tie.route.group].record.route_figures(tie.route).bytes);
     for Tie { route, target, need } in ties {
         let subject = Subject::Route(route.id);
@@ -92,8 +92,8 @@ fn tie<'a>(cluster: &'a Cluster<'a>, route: &'a Route) -> Option<Tie<'a>> {
     })
 }
 
-/// With many linked groups, the first move makes its target's nodes busier and only the last ones pay. So it also
-/// suffices that the target could have all routes that are linked to this one.
+/// Evaluates moving `route` to `target`, alone or together with all routes that share its transactions. If those span
+/// many groups, the first move alone makes the target's nodes busier, and only the last moves save work.
 fn evaluate<'a>(cluster: &'a Cluster<'a>, route: &'a Route, target: &Group) -> Verdict {
     let alone = union::evaluate(cluster, &[route], target)?;
     if alone.is_ok() {

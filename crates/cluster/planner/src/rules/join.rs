@@ -27,7 +27,8 @@ pub(super) fn run(round: &mut Round) {
         let subject = Subject::Group(source.id);
         let options = targets(cluster, &groups, source).into_iter().filter_map(|(target, verdict)| {
             let need = format!("group {} is not needed: with its routes, {}", source.id, verdict?.ok()?);
-            // A route follows those that share its transactions at once, or `gather` would move them back.
+            // Move first the route that shares the most transactions with the target. Otherwise `gather` would move the
+            // target's linked routes back.
             let route = source.routes.iter().min_by_key(|route| Reverse(cluster.linked_load(route, target.id)))?;
             let lasting = union::check_lasting(cluster, subject, [source, target], wait);
             Some((need, lasting.and_then(|()| union::move_route(round, route, target, Rule::JoinGroups))))

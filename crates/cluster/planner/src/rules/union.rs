@@ -38,7 +38,7 @@ pub(super) fn evaluate(cluster: &Cluster, routes: &[&Route], target: &Group) -> 
     if !is_below(apply, TARGET_PERCENT, APPLY_SATURATED_PERCENT) {
         return refuse(format!("and apply entries {apply}% of the time"));
     }
-    // Without CPU figures, `group_load` has decided.
+    // Check the nodes' CPU only if they report it. Otherwise the limit `group_load`, checked above, suffices.
     if cluster.node(target.leader?).status?.resources.is_some() {
         let nodes = shift.nodes(cluster);
         let levels: Option<Vec<_>> = nodes.iter().map(|(node, _)| Some((*node, node.level_with(0.0)?))).collect();
@@ -70,7 +70,7 @@ fn predict(cluster: &Cluster, routes: &[&Route], target: &Group) -> Option<(Shif
         for (other, load) in cluster.linked(route.id) {
             let crossing = Work::crossing(load);
             match routes.iter().any(|moved| moved.id == other.id) {
-                // The other route's turn counts the other half.
+                // Count this route's half of the saving. The loop adds the other half when it reaches the other route.
                 true if other.group != route.group => saved += crossing.writes,
                 false if other.group == target.id => saved += 2.0 * crossing.writes,
                 false if other.group == route.group => torn = torn + crossing,

@@ -135,7 +135,8 @@ impl Session {
         }))
     }
 
-    /// Admits and times a call. A full disk refuses it last, because a consumer's progress frees history.
+    /// Admits and times a call. When a disk fills, these calls are the last to be refused, because a consumer's
+    /// progress frees history.
     async fn feed_call<'a, T, F: Future<Output = Result<T, Error>>>(
         &'a self,
         method: &'static str,
@@ -157,7 +158,8 @@ impl Session {
         front.coordinator().limits().check_interval(&new.keys)?;
         let routes = front.coordinator().routes_for(new.keyspace, deadline).await?;
         Layout::new(&routes, new.keyspace)?.spans(&new.keys)?;
-        // The catalog need not repeat this check. Two feeds that are created at the same time miss nothing.
+        // This check may race with another creation. That is harmless, because two feeds that start at the same time
+        // skip no change.
         if !separate && new.may_replace_one_of(&front.coordinator().read_feeds(deadline).await?.1) {
             return Err(feeds::other_owner(&new.name.name));
         }

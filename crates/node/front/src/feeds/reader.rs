@@ -45,7 +45,7 @@ pub(super) struct Reader {
     session: Session,
     front: Arc<Front>,
     feed: Arc<Feed>,
-    /// That of the last whole batch.
+    /// The token of the last complete batch.
     token: Token,
     previous: bool,
     mode: Mode,
@@ -102,7 +102,8 @@ impl Reader {
         if self.checked_at.elapsed() >= self.check_period {
             match self.check().await {
                 Err(error) if error.reason == Reason::FailedPrecondition => return Err(error),
-                // The group of the positions may be unavailable while those of the range are not.
+                // Ignore other errors. The group that stores the position may be unavailable while the feed's range can
+                // still be read.
                 Err(_) | Ok(()) => self.checked_at = Instant::now(),
             }
         }

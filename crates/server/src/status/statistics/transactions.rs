@@ -45,7 +45,8 @@ pub(super) struct Transactions<'a> {
 impl<'a> Transactions<'a> {
     /// `load` has the samples that touch the route.
     pub fn new(route: &'a Route, map: &'a RouteMap, load: Load<'a>) -> Self {
-        // Each transaction opens at its lowest key in the route, and closes at its highest.
+        // Count +1 at each transaction's lowest key in the route, and -1 at its highest. The running sum is the number
+        // that cross a cut.
         let mut opened: BTreeMap<&Bytes, i32> = BTreeMap::new();
         for sample in load.samples() {
             let inside = keys(sample).iter().filter(|key| route.interval.contains(key));
@@ -90,8 +91,8 @@ impl<'a> Transactions<'a> {
         Some(&cuts.first()?.0..=&cuts.last()?.0)
     }
 
-    /// The key in `near` that the fewest transactions cross, if under half as many cross it as `wanted`. A smaller
-    /// difference may be chance, and is not worth an uneven split.
+    /// The key in `near` that the fewest transactions cross. Returns `None` unless that at least halves the crossings
+    /// at `wanted`. A smaller difference may be chance, and is not worth an uneven split.
     pub fn quieter_cut(&self, wanted: &Bytes, near: RangeInclusive<&Bytes>, max_key_bytes: usize) -> Option<Bytes> {
         let allowed = self.cuts.iter().filter(|(key, _)| near.contains(&key) && key.len() <= max_key_bytes);
         let (key, _) = allowed.min_by_key(|(key, open)| (*open, key.len()))?;

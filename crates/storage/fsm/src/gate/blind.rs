@@ -1,8 +1,9 @@
 //! The rules for a transaction's *blind* keys: those that it writes without having read them.
 //!
-//! A prepare locks a blind key whatever versions it has, so the transaction's own commit does not stop a late duplicate
-//! of the prepare. The prepare's first key does. That key is locked until it is resolved, and then has the transaction's
-//! record or marker until the horizon refuses the snapshot. `docs/internals/design/0058-blind-writes.md` has the design.
+//! A prepare locks a blind key whatever versions it has, so a late duplicate of the prepare could lock it again after
+//! the transaction has committed. Apply detects such a duplicate by the prepare's first key. That key is locked until
+//! it is resolved, and then has the transaction's record or marker until the horizon refuses the snapshot.
+//! `docs/internals/design/0058-blind-writes.md` has the design.
 
 use std::collections::BTreeSet;
 

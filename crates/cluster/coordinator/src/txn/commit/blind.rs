@@ -50,7 +50,7 @@ impl<'a> Turns<'a> {
     #[expect(clippy::disallowed_methods, reason = "I/O driver: limits a wait")]
     pub(super) async fn take(&mut self, queues: &'a KeyQueues, deadline: Instant) -> bool {
         if self.held.len() < self.wanted.len() {
-            // Start again, because only key order rules out a deadlock.
+            // Release all turns and take them again in key order, which prevents a deadlock.
             self.held.clear();
             let mut until = deadline;
             for key in &self.wanted {

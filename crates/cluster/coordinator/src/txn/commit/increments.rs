@@ -1,4 +1,4 @@
-//! What a commit needs besides for its increments, which depend on values that the transaction has not read.
+//! The extra steps of a commit with increments, which depend on values that the transaction has not read.
 
 use std::time::Instant;
 
