@@ -127,6 +127,12 @@ impl OracleCore {
             }
             return Err(CoreError::CeilingReached);
         }
+        // With a guard disabled, a test must find the violation by its effect on clients.
+        if guards::out().is_empty() {
+            assert!(first > self.last, "the oracle would issue {first} after {}", self.last);
+            assert!(last.physical() <= self.ceiling, "the oracle would issue {last} above its ceiling");
+            assert!(first.raw().is_multiple_of(step.get()), "the oracle would issue {first} between two steps");
+        }
         self.last = last;
         Ok(first)
     }

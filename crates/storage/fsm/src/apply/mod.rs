@@ -14,6 +14,7 @@
 
 mod catalog;
 mod control;
+mod invariants;
 mod kept;
 mod keyspace;
 mod moving;
@@ -206,13 +207,19 @@ pub(crate) fn apply_keeping<'a>(
     work.batch.set_max_commit_ts(state.max_commit_ts);
     work.batch.set_tracking(tracked_ranges(state));
     for entry in entries {
-        let reply = work.apply(entry, kept.get(&entry.log_id.index))?;
+        let index = entry.log_id.index;
+        assert!(work.applied.log_id.is_none_or(|last| last.index < index), "entry {index} is already applied");
+        let reply = work.apply(entry, kept.get(&index))?;
         note_tracked(&mut work.state, work.batch.tracking());
         work.replies.push(reply);
         work.applied.log_id = Some(entry.log_id);
     }
     if work.state != *state {
         work.state.validate()?;
+        // With a guard disabled, a test must find the violation by its effect on clients.
+        if guards::out().is_empty() {
+            invariants::assert_transition(state, &work.state);
+        }
         work.batch.put_meta(MetaKey::GroupState, state::encode(&work.state).into());
     }
     // Write the applied log id in the same batch as the effects. A separate write could lag behind them.

@@ -76,8 +76,15 @@ pub fn store(mut replica: Replayed, plan: &Plan, group: &Group, address: &str) -
     }
     let nodes = BTreeMap::from([(group.voter.0, Node::new(address, group.replica))]);
     let membership = Membership::new(vec![[group.voter.0].into()], nodes).map_err(io::Error::other)?;
-    replica.apply(&[DecodedEntry { log_id, body: Body::Membership(membership) }])?;
+    apply_part(&mut replica, log_id, Body::Membership(membership))?;
     replica.store.flush().map(drop).map_err(io::Error::other)
+}
+
+/// Applies one part of the rewrite. All parts have the same log id.
+fn apply_part(replica: &mut Replayed, log_id: LogId, body: Body) -> io::Result<()> {
+    // Apply asserts that it gets no entry twice.
+    replica.applied.log_id = None;
+    Ok(replica.apply(&[DecodedEntry { log_id, body }])?)
 }
 
 fn stored(state: &GroupState) -> impl Iterator<Item = (ShardId, &Interval)> {
@@ -187,7 +194,7 @@ fn resolve(replica: &mut Replayed, locks: LockTable, plan: &Plan, log_id: LogId)
             let op = WriteOp { kind, observed_version: Some(plan.catalog_version), idempotency: None };
             let command = Command::Write(vec![TimedWrite { op, commit_ts: plan.ceiling }]);
             let body = Body::Command { admitted_term: *log_id.leader_id, command };
-            replica.apply(&[DecodedEntry { log_id, body }])?;
+            apply_part(replica, log_id, body)?;
         }
     }
     match replica.state.locks {
