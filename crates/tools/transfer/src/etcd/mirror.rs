@@ -12,9 +12,9 @@ use drover_etcdtypes::pb::KeyValue;
 use drover_etcdtypes::row::{self, Envelope, Lease};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::feed::Feed;
 use super::member::{Member, NUL};
 use super::target::{PARALLEL, Rows, Target, show_row};
+use super::watcher::Watcher;
 use crate::error::{Mismatch, Result, input};
 use crate::operator::POLL_INTERVAL;
 use crate::{Monitor, Phase, show_key};
@@ -39,7 +39,7 @@ pub struct Mirror<'a> {
     source: &'a Member,
     target: &'a Target,
     monitor: &'a dyn Monitor,
-    feed: Feed<'a>,
+    watcher: Watcher<'a>,
     pub revision: i64,
 }
 
@@ -47,7 +47,7 @@ impl<'a> Mirror<'a> {
     /// Makes the keyspace's keys equal to etcd's, whatever it held before.
     pub async fn copy(source: &'a Member, target: &'a Target, monitor: &'a dyn Monitor) -> Result<Self> {
         let revision = source.revision().await?;
-        let mut mirror = Self { source, target, monitor, feed: Feed::after(source, revision), revision };
+        let mut mirror = Self { source, target, monitor, watcher: Watcher::after(source, revision), revision };
         monitor.begin(Phase::CopyingKeys, 0);
         mirror.pass(Mode::Copy).await?;
         Ok(mirror)
@@ -113,7 +113,7 @@ impl<'a> Mirror<'a> {
 
     /// Applies the changes up to `revision`. The mirror stays usable after a [`Mismatch`].
     async fn advance(&mut self, revision: i64, mode: Mode) -> Result<()> {
-        while let Some(changes) = self.feed.next(revision).await? {
+        while let Some(changes) = self.watcher.next(revision).await? {
             let mut rows = Rows::new();
             let written = if mode == Mode::Verify { self.find_write(&changes, &mut rows).await? } else { None };
             rows.extend(changes.iter().map(stored));

@@ -1,6 +1,6 @@
 //! Copies a live etcd into a served keyspace, with its revisions. `export` is the way back.
 //!
-//! `member` reads etcd and `feed` its changes. `target` writes the detached keyspace, and `mirror` keeps the two equal.
+//! `member` reads etcd and `watcher` its changes. `target` writes the detached keyspace, and `mirror` keeps the two equal.
 //! `import` has the phases: copy, follow, and cut over.
 //!
 //! # Invariants
@@ -11,12 +11,12 @@
 
 mod dial;
 mod export;
-mod feed;
 mod import;
 mod member;
 mod mirror;
 mod snapshot;
 mod target;
+mod watcher;
 
 pub use export::Export;
 pub use import::{Import, ImportOptions, Imported};

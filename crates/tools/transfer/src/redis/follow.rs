@@ -9,9 +9,9 @@ use std::time::Duration;
 use drover_resp::Reply;
 use tokio::time::Instant;
 
-use super::feed::{Changes, Feed};
 use super::import::ImportOptions;
 use super::inventory::Inventory;
+use super::listener::{Changes, Listener};
 use super::pass::{Copier, Outcome, Pass, Place, Places};
 use super::reply::{Result, refusal};
 use super::report::{Finding, Report};
@@ -27,7 +27,7 @@ const SHOWN_KEYS: usize = 10;
 pub struct Follower<'a, 'm> {
     copier: &'a mut Copier<'m>,
     options: &'a ImportOptions,
-    feed: Feed,
+    listener: Listener,
     /// The keys to copy again.
     dirty: Places,
     /// Why `dirty` is incomplete.
@@ -38,12 +38,20 @@ pub struct Follower<'a, 'm> {
 }
 
 impl<'a, 'm> Follower<'a, 'm> {
-    pub fn new(copier: &'a mut Copier<'m>, options: &'a ImportOptions, feed: Feed) -> Self {
-        Self { copier, options, feed, dirty: Places::new(), gap: None, groups: BTreeMap::new(), omitted: Vec::new() }
+    pub fn new(copier: &'a mut Copier<'m>, options: &'a ImportOptions, listener: Listener) -> Self {
+        Self {
+            copier,
+            options,
+            listener,
+            dirty: Places::new(),
+            gap: None,
+            groups: BTreeMap::new(),
+            omitted: Vec::new(),
+        }
     }
 
     pub async fn run(mut self, operator: &mut dyn Operator, report: &mut Report) -> crate::Result<()> {
-        // The survey's list of databases is older than the feed.
+        // The survey's list of databases is older than the listener.
         self.list_databases().await?;
         complete(self.copier.run(Pass::Patch).await?)?;
         self.copier.monitor.end();
@@ -123,7 +131,7 @@ impl<'a, 'm> Follower<'a, 'm> {
 
     /// Also notes them for the next round.
     async fn take_changes(&mut self) -> Result<Changes> {
-        let changes = retry(is_temporary, async || self.feed.take(&self.copier.source).await).await?;
+        let changes = retry(is_temporary, async || self.listener.take(&self.copier.source).await).await?;
         // In this order, the list has the database of every change.
         self.list_databases().await?;
         for db in &self.copier.databases {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use drover_client::ClusterId;
 
 use super::endpoint::Endpoint;
-use super::feed::Feed;
 use super::follow::Follower;
 use super::inventory::{self, DATABASES, Inventory};
+use super::listener::Listener;
 use super::pass::{Copier, Pass};
 use super::reply::{self, Result, refusal};
 use super::report::{Finding, Report};
@@ -59,7 +59,7 @@ enum Next {
     Refuse,
     /// Copy a stopped source, which had this `INFO` before the survey.
     Copy(Info),
-    Follow(Feed),
+    Follow(Listener),
 }
 
 impl<'a> Import<'a> {
@@ -88,7 +88,7 @@ impl<'a> Import<'a> {
         let next = if !may_start {
             Next::Refuse
         } else if options.follow {
-            Next::Follow(Feed::start(&copier.source).await.context(UNCHANGED)?)
+            Next::Follow(Listener::start(&copier.source).await.context(UNCHANGED)?)
         } else {
             Next::Copy(info)
         };
@@ -108,7 +108,7 @@ impl<'a> Import<'a> {
         match next {
             Next::Refuse => {}
             Next::Copy(before) => copy_stopped(&mut copier, &before, &mut report).await?,
-            Next::Follow(feed) => Follower::new(&mut copier, options, feed).run(operator, &mut report).await?,
+            Next::Follow(listener) => Follower::new(&mut copier, options, listener).run(operator, &mut report).await?,
         }
         let skipped = copier.skipped.into_iter().map(|place| Finding::from((place, "--skip-key names it".to_owned())));
         report.skipped.extend(skipped);

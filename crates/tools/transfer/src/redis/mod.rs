@@ -2,7 +2,7 @@
 //!
 //! A transfer is an ordinary client of both sides, so it verifies exactly what applications will read. `reader` turns a
 //! value into commands, `pass` runs them for all keys, and `import` orders the passes. If the source keeps running,
-//! `follow` orders them instead: `feed` names the keys that change, and `patch` updates the large ones in place.
+//! `follow` orders them instead: `listener` names the keys that change, and `patch` updates the large ones in place.
 //! `export` runs the same passes in the other direction, while `writes` watches Drover for clients.
 //!
 //! # Invariants
@@ -13,10 +13,10 @@
 
 mod endpoint;
 mod export;
-mod feed;
 mod follow;
 mod import;
 mod inventory;
+mod listener;
 mod pass;
 mod patch;
 mod reader;

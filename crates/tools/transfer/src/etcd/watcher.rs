@@ -14,7 +14,7 @@ use crate::retry::retry;
 /// The memory of a change besides its key and value.
 const CHANGE_BYTES: usize = 256;
 
-pub struct Feed<'a> {
+pub struct Watcher<'a> {
     source: &'a Member,
     watch: Option<Streaming<pb::WatchResponse>>,
     /// The newest revision that has arrived whole.
@@ -22,7 +22,7 @@ pub struct Feed<'a> {
     pending: VecDeque<pb::KeyValue>,
 }
 
-impl<'a> Feed<'a> {
+impl<'a> Watcher<'a> {
     pub fn after(source: &'a Member, revision: i64) -> Self {
         Self { source, watch: None, received: revision, pending: VecDeque::new() }
     }

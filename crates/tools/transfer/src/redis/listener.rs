@@ -16,7 +16,7 @@ use crate::error::local;
 
 /// A save resets the source's counter of writes, so it is read often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Beyond this much memory for names, the feed gives up.
+/// Beyond this much memory for names, the listener gives up.
 const MAX_BYTES: usize = 256 << 20;
 const BYTES_PER_NAME: usize = 64;
 
@@ -31,9 +31,9 @@ pub struct Changes {
     bytes: usize,
 }
 
-pub struct Feed(mpsc::Sender<oneshot::Sender<Changes>>);
+pub struct Listener(mpsc::Sender<oneshot::Sender<Changes>>);
 
-impl Feed {
+impl Listener {
     pub async fn start(source: &Server) -> Result<Self> {
         let mut client = source.open().await?;
         let replies =
