@@ -6,12 +6,23 @@ use std::sync::{Arc, Weak};
 pub struct SnapshotDir {
     path: PathBuf,
     alive: Arc<()>,
+    has_checked_tables: bool,
 }
 
 impl SnapshotDir {
     /// Takes exclusive ownership of the directory at `path`.
     pub fn new(path: PathBuf) -> Self {
-        Self { path, alive: Arc::default() }
+        Self { path, alive: Arc::default(), has_checked_tables: false }
+    }
+
+    /// Records that the blocks and rows of every table file are valid, so the installation need not read them again.
+    pub fn mark_tables_checked(&mut self) {
+        self.has_checked_tables = true;
+    }
+
+    /// See [`SnapshotDir::mark_tables_checked`].
+    pub fn has_checked_tables(&self) -> bool {
+        self.has_checked_tables
     }
 
     /// Returns the directory's path.

@@ -8,7 +8,10 @@ use std::time::Instant;
 
 use drover_catalog::Catalog;
 use drover_guards::{self as guards, Guard, Moment, Place};
-use drover_mvcc::{CheckpointInfo, GroupStore, KeptHistory, MetaKey, StoreEnv, TableDir, inspect_checkpoint};
+use drover_mvcc::{
+    CheckpointInfo, GroupStore, KeptHistory, MetaKey, StoreEnv, TableDir, inspect_checkpoint,
+    inspect_checkpoint_metadata,
+};
 use drover_rafttypes::{Entry, LogId, Responder, SnapshotDir, SnapshotMeta, StoredMembership, TypeConfig};
 use drover_types::{GroupId, JobId};
 use futures::{FutureExt, Stream, StreamExt};
@@ -317,8 +320,11 @@ fn checkpoint(shared: &Shared) -> io::Result<Option<SnapshotOf<TypeConfig, Snaps
 /// Replaces the live store with a received checkpoint.
 fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::Result<()> {
     let live = shared.cell.load();
-    let CheckpointInfo { applied_state, files, bytes, rows } =
-        inspect_checkpoint(snapshot.path()).map_err(io::Error::other)?;
+    let inspected = match snapshot.has_checked_tables() {
+        true => inspect_checkpoint_metadata(snapshot.path()),
+        false => inspect_checkpoint(snapshot.path()),
+    };
+    let CheckpointInfo { applied_state, files, bytes, rows } = inspected.map_err(io::Error::other)?;
     let contained = Applied::decode(shared.group, applied_state.as_deref())?;
     // Validate before switching stores, so that a bad snapshot leaves the live store intact.
     check_snapshot(&live.applied, &contained, meta)?;

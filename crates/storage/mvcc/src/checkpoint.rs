@@ -1,5 +1,6 @@
 //! Creates checkpoints of a store and validates them before use.
 
+use std::io;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,6 +17,7 @@ use crate::format;
 use crate::meta::{APPLIED_KEY, FORMAT_KEY};
 use crate::record::{decode_kept_key, decode_record_key};
 use crate::scan::decode_value;
+use crate::scrub::table::Table;
 use crate::view::{Caching, View};
 
 /// A summary of a checkpoint's contents.
@@ -44,9 +46,7 @@ const INSPECT_STRIDE: u64 = 4 << 20;
 /// [`StoreError::Corruption`] for the first fault, [`StoreError::NotAStore`], [`StoreError::NewerFormat`], or a disk
 /// error.
 pub fn inspect_checkpoint(dir: &Path) -> Result<CheckpointInfo, StoreError> {
-    // An inspection must not share the cache of the node's stores.
-    let options = StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() };
-    let (db, applied_state) = open_closed(dir, &EnvResources::new(options)?, true)?;
+    let (db, info) = open_for_inspection(dir)?;
     let mut rows = 0;
     let started = Instant::now();
     let mut read = 0;
@@ -65,9 +65,48 @@ pub fn inspect_checkpoint(dir: &Path) -> Result<CheckpointInfo, StoreError> {
             Ok(ControlFlow::<()>::Continue(()))
         })?;
     }
+    Ok(CheckpointInfo { rows, ..info })
+}
+
+/// Like [`inspect_checkpoint`], for a checkpoint whose table files have all passed [`inspect_table`]. It reads no rows,
+/// so the count of rows includes deleted and overwritten ones.
+///
+/// # Errors
+/// See [`inspect_checkpoint`].
+pub fn inspect_checkpoint_metadata(dir: &Path) -> Result<CheckpointInfo, StoreError> {
+    open_for_inspection(dir).map(|(_, info)| info)
+}
+
+/// Does the work of [`inspect_checkpoint`] for one table file, which need not be part of a store yet. The rate limit
+/// counts stored bytes.
+///
+/// # Errors
+/// If a block or a row is invalid or has an unknown layout, or the disk fails. The row may be one that a newer file has
+/// deleted, so only [`inspect_checkpoint`] can tell that a checkpoint is unusable.
+pub fn inspect_table(path: &Path) -> io::Result<()> {
+    let mut table = Table::open(path, path.metadata()?.len() as usize)?;
+    let named = Family::ALL.into_iter().find(|family| table.family() == Some(family.name().as_bytes()));
+    // Only versions are ingested.
+    let family = named.unwrap_or(Family::Data);
+    loop {
+        let started = Instant::now();
+        let read = table.visit_next(|key, value| check_row(family, key, value).map_err(io::Error::other))?;
+        if read == 0 {
+            return Ok(());
+        }
+        let due = Duration::from_secs_f64(read as f64 / INSPECT_RATE as f64);
+        std::thread::sleep(due.saturating_sub(started.elapsed()));
+    }
+}
+
+fn open_for_inspection(dir: &Path) -> Result<(Db, CheckpointInfo), StoreError> {
+    // An inspection must not share the cache of the node's stores.
+    let options = StoreEnvOptions { block_cache_bytes: 8 << 20, ..StoreEnvOptions::default() };
+    let (db, applied_state) = open_closed(dir, &EnvResources::new(options)?, true)?;
     let files = db.live_files()?;
     let bytes = files.iter().map(|file| file.size as u64).sum();
-    Ok(CheckpointInfo { applied_state, rows, files: files.len() as u64, bytes })
+    let rows = files.iter().map(|file| file.num_entries).sum();
+    Ok((db, CheckpointInfo { applied_state, rows, files: files.len() as u64, bytes }))
 }
 
 fn check_row(family: Family, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
@@ -116,4 +155,28 @@ pub(crate) fn check_format(dir: &Path, bytes: &[u8]) -> Result<(), StoreError> {
         message: format!("the format version stored in {} has {} bytes, expected 4", dir.display(), bytes.len()),
     })?;
     format::check_version(dir, u32::from_be_bytes(number))
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::{BlockBasedOptions, Options, SstFileWriter};
+
+    use super::*;
+
+    #[test]
+    fn a_table_with_valid_checksums_and_an_invalid_row_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("1.sst");
+        let mut format = BlockBasedOptions::default();
+        format.set_format_version(6);
+        let mut options = Options::default();
+        options.set_block_based_table_factory(&format);
+        options.set_compression_type(rocksdb::DBCompressionType::None);
+        let mut writer = SstFileWriter::create(&options);
+        writer.open(&path).unwrap();
+        writer.put(b"k", b"v").unwrap();
+        writer.finish().unwrap();
+        let error = inspect_table(&path).unwrap_err();
+        assert!(error.get_ref().is_some_and(|cause| cause.is::<StoreError>()), "{error}");
+    }
 }

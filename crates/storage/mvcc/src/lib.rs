@@ -76,7 +76,7 @@ mod value;
 mod view;
 
 pub use batch::Batch;
-pub use checkpoint::{CheckpointInfo, inspect_checkpoint};
+pub use checkpoint::{CheckpointInfo, inspect_checkpoint, inspect_checkpoint_metadata, inspect_table};
 pub use derived::{HeadKey, VersionHead, VisitHead};
 pub use digest::{Digest, DigestScope};
 pub use engine::disable_perf_counters;

@@ -39,7 +39,7 @@ pub fn decompress(block: &[u8]) -> Option<Vec<u8>> {
     (len == content.len()).then_some(content)
 }
 
-/// Returns the names and values in a metaindex or a block of properties.
+/// Returns the names and values in a metaindex or a block of properties, or the entries of a data block.
 pub fn named_values(content: &[u8]) -> Option<Vec<(Vec<u8>, &[u8])>> {
     let mut rest = entries(content)?;
     let mut name = Vec::new();

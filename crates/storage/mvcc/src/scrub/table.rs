@@ -2,7 +2,7 @@
 //!
 //! The footer locates the metaindex, which locates the properties, range deletions, filter and index. The last two may
 //! have partitions, and the index locates the data blocks. A checksum covers a block as it is stored, so data blocks are
-//! not decompressed.
+//! decompressed only for a caller that wants their rows.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,12 @@ const KNOWN_FORMAT: [u8; 2] = [4, 6];
 const MAGIC: [u8; 8] = 0x88e2_41b7_85f4_cff7_u64.to_le_bytes();
 /// The property of a table whose index has partitions. Those of release 0.2 have none.
 const PARTITIONS: &[u8] = b"rocksdb.index.partitions";
+/// The property that names the column family. A table that was built for ingestion has none.
+const FAMILY: &[u8] = b"rocksdb.column.family.name";
+/// The kinds of entry in a data block. The kind is the first of eight bytes that follow the key.
+const DELETION: u8 = 0;
+const VALUE: u8 = 1;
+const SINGLE_DELETION: u8 = 7;
 
 /// A table file that is being verified.
 #[derive(Debug)]
@@ -29,6 +35,9 @@ pub struct Table {
     salt: u32,
     /// The blocks that remain, in the order of the file.
     blocks: Vec<Range<usize>>,
+    /// Where the data blocks end. They precede all others.
+    data_end: usize,
+    family: Option<Vec<u8>>,
 }
 
 impl Table {
@@ -42,7 +51,7 @@ impl Table {
         let mut footer = disk::read(path, end..bytes)?;
         let [checksum, salt, metaindex_len] =
             [5, 9, 13].map(|at| u32::from_le_bytes(std::array::from_fn(|n| footer[at + n])));
-        let mut table = Self { path: path.to_owned(), bytes, salt, blocks: Vec::new() };
+        let mut table = Self { path: path.to_owned(), bytes, salt, blocks: Vec::new(), data_end: 0, family: None };
         // The footer's checksum was computed with zeros in its place.
         footer[5..9].fill(0);
         if [footer[0], footer[41]] != KNOWN_FORMAT && footer.ends_with(&MAGIC) {
@@ -61,22 +70,52 @@ impl Table {
 
     /// Verifies about [`READ_BYTES`] more. Returns the bytes that it read, which are zero at the end of the file.
     pub fn verify_next(&mut self) -> io::Result<usize> {
+        self.read_next(|_| Ok(()))
+    }
+
+    /// The name of the table's column family, if it states one.
+    pub(crate) fn family(&self) -> Option<&[u8]> {
+        self.family.as_deref()
+    }
+
+    /// Like [`Table::verify_next`], and visits the key and value of each row in those bytes. Skips deletions.
+    pub(crate) fn visit_next(&mut self, mut visit: impl FnMut(&[u8], &[u8]) -> io::Result<()>) -> io::Result<usize> {
+        self.read_next(|stored| {
+            let content = understood(block::decompress(stored))?;
+            for (entry, value) in understood(block::named_values(&content))? {
+                let (key, suffix) = understood(entry.split_last_chunk::<8>())?;
+                match suffix[0] {
+                    VALUE => visit(key, value)?,
+                    DELETION | SINGLE_DELETION => {}
+                    _ => return understood(None),
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn read_next(&mut self, mut on_data_block: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<usize> {
         let Some(start) = self.blocks.first().map(|block| block.start) else { return Ok(0) };
         let count = self.blocks.partition_point(|block| block.end - start < READ_BYTES).max(1);
         let read = disk::read(&self.path, start..self.blocks[count - 1].end)?;
         for block in &self.blocks[..count] {
-            self.check_block(&read[block.start - start..block.end - start], block.start)?;
+            let stored = &read[block.start - start..block.end - start];
+            self.check_block(stored, block.start)?;
+            if block.end <= self.data_end {
+                on_data_block(stored)?;
+            }
         }
         self.blocks.drain(..count);
         Ok(read.len())
     }
 
-    fn locate(&self, metaindex: Range<usize>) -> io::Result<Vec<Range<usize>>> {
+    fn locate(&mut self, metaindex: Range<usize>) -> io::Result<Vec<Range<usize>>> {
         let listed_in = |index: &Range<usize>| understood(block::indexed_blocks(&self.content(index)?));
         let names = self.content(&metaindex)?;
         let mut blocks = vec![metaindex];
         let mut indexed = Vec::new();
         let mut has_partitions = false;
+        let mut family = None;
         for (name, mut handle) in understood(block::named_values(&names))? {
             let extent = understood(block::handle(&mut handle))?;
             if name == b"rocksdb.index" {
@@ -85,17 +124,24 @@ impl Table {
                 blocks.extend(listed_in(&extent)?);
             } else if name == b"rocksdb.properties" {
                 let properties = self.content(&extent)?;
-                has_partitions =
-                    understood(block::named_values(&properties))?.iter().any(|(name, _)| name == PARTITIONS);
+                let properties = understood(block::named_values(&properties))?;
+                has_partitions = properties.iter().any(|(name, _)| name == PARTITIONS);
+                family = properties.iter().find(|(name, _)| name == FAMILY).map(|(_, value)| value.to_vec());
             }
             blocks.push(extent);
         }
+        let mut data = Vec::new();
         if has_partitions {
             for partition in &indexed {
-                blocks.extend(listed_in(partition)?);
+                data.extend(listed_in(partition)?);
             }
+            blocks.extend(indexed);
+        } else {
+            data = indexed;
         }
-        Ok([blocks, indexed].concat())
+        self.data_end = data.iter().map(|block| block.end).max().unwrap_or(0);
+        self.family = family;
+        Ok([blocks, data].concat())
     }
 
     fn content(&self, extent: &Range<usize>) -> io::Result<Vec<u8>> {

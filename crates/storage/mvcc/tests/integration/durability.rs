@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_mvcc::{StoreEnv, StoreEnvOptions, StoreError, inspect_checkpoint};
+use drover_mvcc::{
+    StoreEnv, StoreEnvOptions, StoreError, inspect_checkpoint, inspect_checkpoint_metadata, inspect_table,
+};
 use drover_types::Interval;
 
 use crate::support::*;
@@ -116,6 +118,31 @@ fn flush_during_writes_reports_only_durable_state() {
             assert_eq!(state(&store).map(|n| n.to_be_bytes().to_vec()), contained.map(|b| b.to_vec()));
         }
     });
+}
+
+#[test]
+fn the_tables_of_a_checkpoint_can_be_inspected_one_by_one() {
+    let fixture = Fixture::new();
+    for n in 1..=7 {
+        apply(&fixture.store, n, 0);
+    }
+    fixture.store.flush().unwrap();
+    let copy = fixture.path("copy");
+    fixture.store.checkpoint(&copy).unwrap();
+    let info = inspect_checkpoint_metadata(&copy).unwrap();
+    assert_eq!(info.applied_state, word(7));
+
+    let files = std::fs::read_dir(&copy).unwrap().map(|entry| entry.unwrap().path());
+    let tables: Vec<_> = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst")).collect();
+    assert_eq!(tables.len() as u64, info.files);
+    for table in tables {
+        inspect_table(&table).unwrap();
+        let mut content = std::fs::read(&table).unwrap();
+        content[0] ^= 1;
+        let damaged = fixture.path("damaged.sst");
+        std::fs::write(&damaged, content).unwrap();
+        assert!(inspect_table(&damaged).is_err());
+    }
 }
 
 #[test]
