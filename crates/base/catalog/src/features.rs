@@ -23,3 +23,5 @@ pub const KEYSPACE_EXPECTATIONS: Version = Version::new(0, 9);
 pub const TXN_INCREMENT_TTLS: Version = Version::new(0, 9);
 /// A coordinator asks a leader to wait for the end of a reservation that has refused a blind write.
 pub const RESERVATION_WAITS: Version = Version::new(0, 9);
+/// A snapshot's offer may list files whose checksums follow in a later offer.
+pub const PARTIAL_SNAPSHOT_OFFERS: Version = Version::new(0, 9);

@@ -81,5 +81,6 @@ pub use pool::PeerPool;
 pub use rate::RateLimit;
 pub use server::{InternalServer, MAX_PENDING_RESETS, server_builder};
 pub use service::{Held, NodeService, RaftEndpoint, Snapshot};
+pub use snapshot::LogSyncs;
 pub use stamps::Stamps;
 pub use stats::{PeerStats, PeerStatsSnapshot};

@@ -34,6 +34,7 @@ pub struct GroupNetworkFactory {
     floor: VersionFloor,
     check: Option<SnapshotCheck>,
     acknowledgements: Arc<Acknowledgements>,
+    unresponsive: snapshot::Unresponsive,
 }
 
 /// The client for one replica of one group.
@@ -58,7 +59,14 @@ enum Purpose {
 
 impl GroupNetworkFactory {
     pub(crate) fn new(pool: Arc<PeerPool>, group: GroupId) -> Self {
-        Self { pool, group, floor: VersionFloor::default(), check: None, acknowledgements: Arc::default() }
+        Self {
+            pool,
+            group,
+            floor: VersionFloor::default(),
+            check: None,
+            acknowledgements: Arc::default(),
+            unresponsive: Arc::default(),
+        }
     }
 
     /// Sends no entry or snapshot to a peer whose handshake states a release below `floor()`.
@@ -172,7 +180,13 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let span = AppendSpan::of(&request);
         let body = v1::raft_request::Body::Append(codec::encode_append(&request));
-        match self.call(body, RPCTypes::AppendEntries, &option).await? {
+        let response = self.call(body, RPCTypes::AppendEntries, &option).await;
+        if response.is_ok() {
+            self.shared.unresponsive.lock().remove(&self.node);
+        } else {
+            self.shared.unresponsive.lock().insert(self.node);
+        }
+        match response? {
             (v1::raft_response::Body::Append(response), count) => {
                 let result = codec::decode_append_response(&response, span).map_err(|e| unreachable(&e))?;
                 if let (Ok(_), Some(count)) = (&result, count) {
@@ -243,8 +257,10 @@ impl RaftNetworkV2<TypeConfig> for GroupNetwork {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let GroupNetworkFactory { pool, group, floor, .. } = &self.shared;
-        let to = snapshot::Recipient { node: self.node, group: *group, replica: self.replica };
+        let GroupNetworkFactory { pool, group, floor, unresponsive, .. } = &self.shared;
+        let voters = snapshot.meta.last_membership.membership().voter_ids().map(NodeId).collect();
+        let degraded = snapshot::Degraded { voters, recipient: self.node, unresponsive: Arc::clone(unresponsive) };
+        let to = snapshot::Recipient { node: self.node, group: *group, replica: self.replica, degraded };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),

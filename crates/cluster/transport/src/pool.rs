@@ -29,7 +29,7 @@ use crate::pending::LinkBody;
 use crate::ports::Handlers;
 use crate::promises::Promises;
 use crate::rate::RateLimit;
-use crate::snapshot::{Outgoing, TransferLocks};
+use crate::snapshot::{LogSyncs, Outgoing, Throttle, TransferLocks};
 use crate::stats::{PeerStats, PeerStatsSnapshot};
 
 /// Maximum number of fallback addresses per peer. The oldest are dropped.
@@ -52,6 +52,7 @@ pub struct PeerPool {
     pub(crate) leaving: Leaving,
     pub(crate) callers: Arc<Callers>,
     pub(crate) snapshot_rate: RateLimit,
+    pub(crate) snapshot_throttle: Throttle,
     pub(crate) transfers: TransferLocks,
     pub(crate) outgoing: Outgoing,
     pub(crate) ports: Handlers,
@@ -77,6 +78,7 @@ impl PeerPool {
             dialer,
             promises: Arc::default(),
             snapshot_rate: RateLimit::new(options.tuning.snapshot_bytes_per_second),
+            snapshot_throttle: Throttle::default(),
             transfers: TransferLocks::default(),
             outgoing: Outgoing::default(),
             ports: Handlers::default(),
@@ -91,6 +93,14 @@ impl PeerPool {
             fallbacks: Mutex::default(),
             stats: Mutex::default(),
         })
+    }
+
+    /// Lets the snapshots of degraded groups exceed [`crate::Tuning::snapshot_bytes_per_second`] while the log's syncs
+    /// stay fast. Also slows incoming snapshots down to that rate while they do not. Does nothing without that limit.
+    pub fn adapt_snapshot_rate(&self, syncs: impl Fn() -> LogSyncs + Send + Sync + 'static) {
+        if let Some(base_rate) = self.snapshot_rate.bytes_per_second() {
+            self.snapshot_throttle.enable(base_rate, syncs);
+        }
     }
 
     /// This node's identity and transport settings.

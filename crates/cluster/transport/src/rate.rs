@@ -25,7 +25,13 @@ impl RateLimit {
 
     /// Waits until `bytes` more may be sent. The bytes are charged only on return, so a cancelled wait costs nothing.
     pub async fn pass(&self, bytes: usize) {
-        let Some(bytes_per_second) = self.bytes_per_second else { return };
+        if let Some(bytes_per_second) = self.bytes_per_second {
+            self.pass_at(bytes, bytes_per_second).await;
+        }
+    }
+
+    /// Like [`RateLimit::pass`], with a rate that the caller chooses each time. It must not be zero.
+    pub(crate) async fn pass_at(&self, bytes: usize, bytes_per_second: u64) {
         let mut paid = self.paid.lock().await;
         let now = Instant::now();
         let (start, end) = turn(*paid, now, bytes, bytes_per_second);

@@ -190,7 +190,8 @@ impl Internal for InternalServer {
         let node = self.peer(request.metadata())?;
         let stats = self.pool.stats_of(node);
         let stall = Duration::from_millis(self.pool.options().tuning.snapshot_stall_ms);
-        let received_bytes = self.snapshots.receive(node, request.into_inner(), &stats, stall).await.map_err(status)?;
+        let received = self.snapshots.receive(node, request.into_inner(), &stats, stall, &self.pool.snapshot_throttle);
+        let received_bytes = received.await.map_err(status)?;
         Ok(Response::new(v1::SendSnapshotResponse { received_bytes }))
     }
 

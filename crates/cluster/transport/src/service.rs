@@ -1,4 +1,4 @@
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use drover_rafttypes::{SnapshotDir, TypeConfig, Vote};
@@ -60,6 +60,12 @@ pub trait NodeService: Send + Sync + 'static {
     /// # Errors
     /// If it does not. The receiver then removes the partial snapshot.
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error>;
+
+    /// Whether every block and row of a snapshot's table file is known to be valid. Blocks. If any table is not, the
+    /// installation inspects them all.
+    fn is_valid_table(&self, _path: &Path) -> bool {
+        false
+    }
 
     /// Returns the directory in which a group's incoming snapshots are assembled. It must be exclusive to the group and
     /// on the same file system as the group's store. The receiver may remove anything in it.

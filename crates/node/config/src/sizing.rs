@@ -140,6 +140,11 @@ impl Config {
         self.explicit.0.contains(&PATH) || default != Some(self.storage.flush_interval)
     }
 
+    /// Whether a repair may exceed `raft.snapshot_bytes_per_second`. A rate that the operator has set is a hard limit.
+    pub fn adapts_snapshot_rate(&self) -> bool {
+        self.explicit.is_unset("raft.snapshot_bytes_per_second", self.raft.snapshot_bytes_per_second.0)
+    }
+
     /// Whether a limit of the Raft log is below its default. The log then does not grow for a replica that is behind.
     pub fn has_short_log(&self) -> bool {
         let limits = [

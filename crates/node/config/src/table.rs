@@ -309,7 +309,8 @@ group = 3
         "purge_batch_entries" => purge_batch_entries: u64, default "256", range 1..=1_000_000;
         /// Maximum lag at which a learner becomes a voter.
         "learner_max_lag_entries" => learner_max_lag_entries: u64, default "1000", range 0..=1_000_000;
-        /// Rate limit for all snapshots that this node sends. Leaves disk and network bandwidth for clients.
+        /// Rate limit for all snapshots that this node sends. Unless you set it, it rises for a group that lacks a
+        /// working voter until log syncs slow down.
         "snapshot_bytes_per_second" => snapshot_bytes_per_second: ByteSize, default "32MiB", range 64 * KIB..=u64::MAX;
     }
 

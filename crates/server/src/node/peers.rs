@@ -1,7 +1,7 @@
 //! Serves RPCs from peers, and requests timestamps from a remote oracle.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -206,6 +206,11 @@ impl NodeService for PeerService {
             Ok((response, charge)) => (response, Some(Box::new(charge) as Held)),
             Err(error) => (encode_group_response(Err(error)), None),
         }
+    }
+
+    fn is_valid_table(&self, path: &Path) -> bool {
+        let inspected = drover_mvcc::inspect_table(path);
+        inspected.inspect_err(|error| tracing::debug!(?path, %error, "a received table failed its check")).is_ok()
     }
 
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {

@@ -77,6 +77,7 @@ mod recovery;
 mod redis;
 mod registered;
 mod rejoin;
+mod repair_rate;
 mod replicas;
 mod reverted_disk;
 mod routes;

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use drover_types::{NodeId, Reason};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::manifest::{self, Content, ManifestFile};
 use super::send::pooled;
 use crate::CallError;
 use crate::network::SnapshotCheck;
 
-/// Rate limit for checksumming, in bytes per second. It leaves disk and CPU for other work.
+/// Rate limit for verifying and checksumming, in bytes per second. It leaves disk and CPU for other work.
 const READ_RATE: u64 = 256 << 20;
 /// A listing that reads more than this many bytes waits for its turn.
 const LARGE: u64 = 64 << 20;
@@ -34,13 +34,15 @@ impl Listing {
         Self { check, known: HashMap::new() }
     }
 
-    /// Lists the files under `dir` for `node`, sorted by name. If it is cancelled, the files that it has read stay known.
+    /// Lists the files under `dir` for `node`, sorted by name. Publishes the whole list in `listed`, and then each
+    /// checksum once its file has passed the check. If it is cancelled, the files that it has read stay known.
     pub(super) async fn read(
         &mut self,
         node: NodeId,
         dir: &Path,
         turns: &Semaphore,
-    ) -> Result<Vec<ManifestFile>, CallError> {
+        listed: &watch::Sender<Vec<ManifestFile>>,
+    ) -> Result<(), CallError> {
         let unreadable = |error: io::Error| {
             CallError::not_sent(node, Reason::Internal, format!("the snapshot cannot be read: {error}"))
         };
@@ -51,23 +53,27 @@ impl Listing {
         let new_bytes: u64 = ids.iter().filter(|id| !self.known.contains_key(*id)).map(|(_, _, bytes)| bytes).sum();
         let _turn = if new_bytes > LARGE { Some(turns.acquire().await) } else { None };
         let mut files = Vec::new();
-        for id in ids {
-            let name = id.0.clone();
-            let path = dir.join(&id.0);
-            if let Some(&content) = self.known.get(&id) {
-                files.push(ManifestFile { name, content });
+        for id in &ids {
+            let content = self.known.get(id).copied().unwrap_or(Content::unread(id.2));
+            files.push(ManifestFile { name: id.0.clone(), content });
+        }
+        listed.send_replace(files);
+        for (at, id) in ids.into_iter().enumerate() {
+            if self.known.contains_key(&id) {
                 continue;
             }
+            let began = Instant::now();
+            let path = dir.join(&id.0);
             if let Some(check) = &self.check {
                 check(path.clone()).await.map_err(|why| CallError::not_sent(node, Reason::ReplicaStopped, why))?;
             }
-            let content = pooled(move || paced_checksum(&path)).await.map_err(unreadable)?;
-            if name.extension().is_some_and(|extension| extension == "sst") {
+            let content = pooled(move || paced_checksum(&path, began)).await.map_err(unreadable)?;
+            if manifest::is_table(&id.0) {
                 self.known.insert(id, content);
             }
-            files.push(ManifestFile { name, content });
+            listed.send_modify(|files| files[at].content = content);
         }
-        Ok(files)
+        Ok(())
     }
 
     /// Makes the next listing read a file again.
@@ -76,8 +82,7 @@ impl Listing {
     }
 }
 
-fn paced_checksum(path: &Path) -> io::Result<Content> {
-    let began = Instant::now();
+fn paced_checksum(path: &Path, began: Instant) -> io::Result<Content> {
     let content = manifest::checksum(path)?;
     let due = Duration::from_secs_f64(content.bytes as f64 / READ_RATE as f64);
     std::thread::sleep(due.saturating_sub(began.elapsed()));

@@ -21,6 +21,22 @@ pub(super) struct Content {
     pub(super) bytes: u64,
 }
 
+impl Content {
+    /// Stands for a file that the sender has not read yet. It is offered with a checksum of zero.
+    pub(super) fn unread(bytes: u64) -> Self {
+        Self { checksum: 0, bytes }
+    }
+
+    pub(super) fn is_unread(self) -> bool {
+        self.checksum == 0
+    }
+}
+
+/// Whether `name` is that of a table file, which never changes.
+pub(super) fn is_table(name: &Path) -> bool {
+    name.extension().is_some_and(|extension| extension == "sst")
+}
+
 /// One file of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ManifestFile {

@@ -6,23 +6,34 @@
 //! may take hours and runs once even if the connection is lost. The sender then repeats the request on a new connection
 //! and gets the same result.
 //!
+//! Reading, sending and checking overlap. An offer lists a file that the sender has not read yet with a checksum of
+//! zero, and the sender offers again, under the same id, as it learns more checksums. The receiver checks the rows of
+//! each table as soon as it is complete. Below cluster version 0.9, the sender reads all files before it offers them.
+//!
 //! The receiver names staged files by their *content*: `content-<checksum>-<bytes>`. An interrupted transfer therefore
 //! resumes even from another node, another process or a newer snapshot, as long as the files are identical, which
 //! RocksDB's immutable files are. The receiver removes staged files that the current offer does not list.
 
+mod controller;
+mod degraded;
 mod listing;
 mod manifest;
 mod progress;
 mod receive;
 mod send;
 mod staging;
+mod tables;
+mod throttle;
 
+pub(crate) use degraded::{Degraded, Unresponsive};
 #[cfg(feature = "fuzzing")]
 use drover_wire::proto::{storage, v1};
 pub(crate) use listing::Listing;
 pub(crate) use progress::Outgoing;
 pub(crate) use receive::Receiver;
 pub(crate) use send::{Recipient, TransferLocks, send};
+pub use throttle::LogSyncs;
+pub(crate) use throttle::Throttle;
 
 /// For fuzzing: whether an offer's file list decodes.
 ///

@@ -1,5 +1,4 @@
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -18,7 +17,10 @@ use tonic::Status;
 
 use super::manifest::{self, Content, ManifestFile};
 use super::staging::{PartFile, Staging, StagingError};
+use super::tables::TableChecks;
+use super::throttle::Throttle;
 use crate::codec;
+use crate::rate::RateLimit;
 use crate::service::{NodeService, Snapshot};
 use crate::stats::PeerStats;
 
@@ -56,6 +58,7 @@ struct Offer {
     meta: pb::SnapshotMeta,
     files: Vec<ManifestFile>,
     staging: Staging,
+    tables: TableChecks,
     expected: Expected,
 }
 
@@ -123,18 +126,25 @@ impl Receiver {
             return Ok(Vec::new());
         }
         let have = blocking(move || {
-            let (staging, have) = prepare(dir, !progress.opened, &files).map_err(|e| disk(&e))?;
+            // A sender offers again as it reads more files. What was verified under its earlier offers stays verified.
+            let (staging, tables) = match current_offer(&progress, from, &request.snapshot_id) {
+                Ok(earlier) => (earlier.staging.clone(), earlier.tables.clone()),
+                Err(_) => {
+                    let staging = Staging::open(dir, !progress.opened).map_err(|e| disk(&e))?;
+                    (staging, TableChecks::new(Arc::clone(&service)))
+                }
+            };
+            let (have, missing) = prepare(&staging, &files).map_err(|e| disk(&e))?;
             progress.opened = true;
             progress.offer = None;
-            let missing: u64 =
-                files.iter().zip(&have).map(|(file, have)| file.content.bytes.saturating_sub(*have)).sum();
             let expected = Expected::new(missing, &all);
             if let Err(full) = service.room_for_snapshot(all.load(Ordering::Acquire)) {
                 staging.keep_only(&[]).map_err(|e| disk(&e))?;
                 return Err(full);
             }
             progress.touched = Some(Instant::now());
-            progress.offer = Some(Arc::new(Offer { from, id: request.snapshot_id, meta, files, staging, expected }));
+            let offer = Offer { from, id: request.snapshot_id, meta, files, staging, tables, expected };
+            progress.offer = Some(Arc::new(offer));
             Ok(have)
         })
         .await?;
@@ -149,7 +159,9 @@ impl Receiver {
         mut chunks: impl Stream<Item = Result<v1::SnapshotChunk, Status>> + Unpin,
         stats: &PeerStats,
         stall: Duration,
+        throttle: &Throttle,
     ) -> Result<u64, Error> {
+        let limit = RateLimit::new(None);
         let mut received = 0;
         let mut part = None;
         loop {
@@ -159,6 +171,10 @@ impl Receiver {
                 Ok(Some(Err(status))) => return Err(unavailable(status.message())),
                 Err(_) => return Err(unavailable("timed out waiting for a snapshot chunk")),
             };
+            // Flow control passes the delay on to the sender.
+            if let Some(rate) = throttle.receiving_rate(chunk.data.len()) {
+                limit.pass_at(chunk.data.len(), rate).await;
+            }
             let bytes = chunk.data.len() as u64;
             part = self.write(from, chunk, part).await?;
             received += bytes;
@@ -179,7 +195,10 @@ impl Receiver {
         progress.touched = Some(Instant::now());
         let content = locate_chunk(&offer.files, &chunk)?;
         let space = self.service.room_for_snapshot(chunk.data.len() as u64);
-        blocking(move || {
+        let is_table = manifest::is_table(&offer.files[chunk.file as usize].name);
+        let path = offer.staging.path_of(content);
+        let tables = offer.tables.clone();
+        let part = blocking(move || {
             if let Err(full) = space {
                 progress.offer = None;
                 offer.staging.keep_only(&[]).map_err(|e| disk(&e))?;
@@ -198,7 +217,11 @@ impl Receiver {
             offer.expected.release(chunk.data.len() as u64);
             Ok((part.length < content.bytes).then_some(part))
         })
-        .await
+        .await?;
+        if part.is_none() && is_table {
+            tokio::spawn(async move { tables.check(content, path).await });
+        }
+        Ok(part)
     }
 
     /// Verifies every file, passes the snapshot to the group's Raft, and returns the resulting vote. A request that is
@@ -226,8 +249,11 @@ impl Receiver {
             let offer = Arc::clone(&offer);
             blocking(move || offer.staging.assemble(&offer.files).map_err(|e| assembly_error(&e))).await?
         };
+        let mut snapshot = Snapshot { meta, snapshot: SnapshotDir::new(dir) };
+        if offer.tables.check_all(&offer.files, &offer.staging).await {
+            snapshot.snapshot.mark_tables_checked();
+        }
         reached(Place::SnapshotReceived);
-        let snapshot = Snapshot { meta, snapshot: SnapshotDir::new(dir) };
         let response = raft
             .install_snapshot(vote, snapshot)
             .await
@@ -268,11 +294,13 @@ pub(super) fn validate_meta(meta: &pb::SnapshotMeta, vote: &Vote) -> Result<Snap
     Ok(meta)
 }
 
-fn prepare(dir: PathBuf, fresh: bool, files: &[ManifestFile]) -> std::io::Result<(Staging, Vec<u64>)> {
-    let staging = Staging::open(dir, fresh)?;
-    staging.keep_only(files)?;
-    let have = files.iter().map(|file| staging.have_bytes(file.content)).collect::<std::io::Result<_>>()?;
-    Ok((staging, have))
+/// Removes the staged files that the offer does not need. Returns the staged bytes of each file, and the bytes to expect.
+fn prepare(staging: &Staging, files: &[ManifestFile]) -> std::io::Result<(Vec<u64>, u64)> {
+    let undecided_bytes = staging.keep_only(files)?;
+    let have: Vec<u64> = files.iter().map(|file| staging.have_bytes(file.content)).collect::<std::io::Result<_>>()?;
+    let missing: u64 = files.iter().zip(&have).map(|(file, have)| file.content.bytes.saturating_sub(*have)).sum();
+    // Those bytes either turn out to be needed, or a later offer frees their space.
+    Ok((have, missing.saturating_sub(undecided_bytes)))
 }
 
 /// Ends the reservation of a transfer that has had no new data for `stall`, because its sender offers again before it

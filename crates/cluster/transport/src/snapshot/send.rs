@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use drover_catalog::features;
 use drover_rafttypes::{TypeConfig, Vote, decode_vote, encode_snapshot_meta, encode_vote};
 use drover_seams::blocking;
 use drover_types::{GroupId, NodeId, Reason, ReplicaId};
@@ -13,18 +14,21 @@ use drover_wire::proto::v1;
 use drover_wire::status_to_error;
 use openraft::raft::SnapshotResponse;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::degraded::Degraded;
 use super::listing::Listing;
 use super::manifest::{self, ManifestFile};
 use crate::CallError;
 use crate::connection::Connection;
 use crate::peer::Peer;
 use crate::pool::PeerPool;
+use crate::rate::RateLimit;
 use crate::service::Snapshot;
 use crate::stats::PeerStats;
+use crate::version::VersionFloor;
 
 /// Target time in seconds for every transfer to send one chunk. The receiver's stall timeout is longer.
 const ROUND_S: u64 = 1;
@@ -40,11 +44,18 @@ pub(crate) struct TransferLocks {
     locks: Mutex<HashMap<(NodeId, GroupId), TransferLock>>,
     listing: Semaphore,
     sending: Arc<()>,
+    /// Keeps all transfers together within the throttle's rate.
+    total_rate: RateLimit,
 }
 
 impl Default for TransferLocks {
     fn default() -> Self {
-        Self { locks: Mutex::default(), listing: Semaphore::new(MAX_CONCURRENT_LISTINGS), sending: Arc::default() }
+        Self {
+            locks: Mutex::default(),
+            listing: Semaphore::new(MAX_CONCURRENT_LISTINGS),
+            sending: Arc::default(),
+            total_rate: RateLimit::new(None),
+        }
     }
 }
 
@@ -62,6 +73,8 @@ pub(crate) struct Recipient {
     pub node: NodeId,
     pub group: GroupId,
     pub replica: ReplicaId,
+    /// Tells whether the group needs the replica urgently.
+    pub degraded: Degraded,
 }
 
 /// The state of one outgoing snapshot transfer.
@@ -71,7 +84,11 @@ struct Transfer<'a> {
     connection: Arc<Connection>,
     group: GroupId,
     replica: ReplicaId,
+    degraded: Degraded,
+    floor: &'a VersionFloor,
     id: String,
+    /// The files that may have caused the transfer to fail.
+    suspects: Vec<PathBuf>,
 }
 
 /// Sends a snapshot and waits for the peer to install it. Dropping the future cancels the transfer; the peer keeps the
@@ -82,49 +99,41 @@ struct Transfer<'a> {
 pub(crate) async fn send(
     pool: &PeerPool,
     to: Recipient,
-    floor: &crate::version::VersionFloor,
+    floor: &VersionFloor,
     listing: &mut Listing,
     vote: Vote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<TypeConfig>, CallError> {
-    let Recipient { node, group, replica } = to;
+    let Recipient { node, group, replica, degraded } = to;
     let peer = &*pool.peer(node)?;
     let _only_one = pool.transfers.acquire(node, group).await;
-    let connect = Duration::from_millis(pool.options().tuning.connect_timeout_ms);
-    let transfer = async || {
-        let connection = peer.connection(Instant::now() + connect).await?;
-        floor.check(connection.version).map_err(|why| CallError::not_sent(node, Reason::FailedPrecondition, why))?;
-        let id = format!("{:032x}", rand::random::<u128>());
-        Ok::<_, CallError>(Transfer { pool, peer, connection, group, replica, id })
-    };
+    let connection = connect(pool, peer, floor).await?;
+    let id = format!("{:032x}", rand::random::<u128>());
+    let mut transfer = Transfer { pool, peer, connection, group, replica, degraded, floor, id, suspects: Vec::new() };
     // Building the manifest reads every file, so first check that the peer is up and accepts snapshots.
-    transfer().await?.offer(vote, &snapshot, &[]).await?;
-    let dir = snapshot.snapshot.path().to_owned();
-    let files = listing.read(node, &dir, &pool.transfers.listing).await?;
-    let mut transfer = transfer().await?;
-    let have = transfer.offer(vote, &snapshot, &files).await?;
-    let parts = missing(&files, &have);
-    let total_bytes: u64 = files.iter().map(|file| file.content.bytes).sum();
-    let sent_bytes = total_bytes - parts.iter().map(|part| part.bytes - part.from).sum::<u64>();
-    let progress =
-        pool.outgoing.track(v1::SnapshotProgress { group_id: group.0, to_node: node.0, sent_bytes, total_bytes });
-    if let Err(error) = transfer.chunks(dir, parts.clone(), &progress).await {
-        // The cause may be a file that was damaged after it was verified, so read those of this attempt again.
-        let reached = progress.lock().sent_bytes;
-        let mut start = sent_bytes;
-        for part in parts {
-            if start <= reached {
-                listing.forget(&part.name);
-            }
-            start += part.bytes - part.from;
-        }
-        return Err(error);
+    transfer.offer(vote, &snapshot, &[]).await?;
+    let (listed, files) = watch::channel(Vec::new());
+    let sent = tokio::try_join!(
+        listing.read(node, snapshot.snapshot.path(), &pool.transfers.listing, &listed),
+        transfer.files(vote, &snapshot, files),
+    );
+    for name in &transfer.suspects {
+        listing.forget(name);
     }
+    // The node's status lists the transfer until the installation has ended.
+    let ((), _progress) = sent?;
     // This frees the files that compactions have replaced, and tells the group that the snapshot must not restart.
     drop(snapshot);
     let response = transfer.install(vote).await?;
     PeerStats::inc(&peer.stats.snapshots_sent);
     Ok(response)
+}
+
+async fn connect(pool: &PeerPool, peer: &Peer, floor: &VersionFloor) -> Result<Arc<Connection>, CallError> {
+    let limit = Duration::from_millis(pool.options().tuning.connect_timeout_ms);
+    let connection = peer.connection(Instant::now() + limit).await?;
+    floor.check(connection.version).map_err(|why| CallError::not_sent(peer.node, Reason::FailedPrecondition, why))?;
+    Ok(connection)
 }
 
 /// Returns the chunk size when `transfers` transfers share `rate` bytes per second.
@@ -143,12 +152,12 @@ struct MissingPart {
     bytes: u64,
 }
 
-/// Returns the parts that the receiver lacks. Duplicate content is sent once.
+/// Returns the parts that the receiver lacks, of the files that have been read. Duplicate content is sent once.
 fn missing(files: &[ManifestFile], have: &[u64]) -> Vec<MissingPart> {
     let mut seen = HashSet::new();
     let lacks = |(at, (file, have)): (usize, (&ManifestFile, &u64))| {
         let bytes = file.content.bytes;
-        let wanted = *have < bytes && seen.insert(file.content);
+        let wanted = *have < bytes && !file.content.is_unread() && seen.insert(file.content);
         wanted.then(|| MissingPart { file: at as u32, name: file.name.clone(), from: *have, bytes })
     };
     files.iter().zip(have).enumerate().filter_map(lacks).collect()
@@ -162,6 +171,63 @@ impl Transfer<'_> {
 
     fn refused(&self, what: &str, status: &tonic::Status) -> CallError {
         self.error(what, status_to_error(status))
+    }
+
+    /// Offers and sends the files as the listing reads them. Each offer covers all that were read during the last batch.
+    async fn files(
+        &mut self,
+        vote: Vote,
+        snapshot: &Snapshot,
+        mut listed: watch::Receiver<Vec<ManifestFile>>,
+    ) -> Result<Arc<Mutex<v1::SnapshotProgress>>, CallError> {
+        let mut tracked = None;
+        loop {
+            listed.changed().await.map_err(|e| self.error("list", e))?;
+            let files = listed.borrow_and_update().clone();
+            let is_last = !files.iter().any(|file| file.content.is_unread());
+            // Release 0.8 would delete its staged copies of the unread files.
+            if !is_last && (self.floor.0)() < features::PARTIAL_SNAPSHOT_OFFERS {
+                continue;
+            }
+            self.connection = connect(self.pool, self.peer, self.floor).await?;
+            let have = self.offer(vote, snapshot, &files).await?;
+            let parts = missing(&files, &have);
+            let total_bytes: u64 = files.iter().map(|file| file.content.bytes).sum();
+            let unread_bytes: u64 =
+                files.iter().filter(|file| file.content.is_unread()).map(|file| file.content.bytes).sum();
+            let sent_bytes = total_bytes - unread_bytes - parts.iter().map(|part| part.bytes - part.from).sum::<u64>();
+            let now =
+                v1::SnapshotProgress { group_id: self.group.0, to_node: self.peer.node.0, sent_bytes, total_bytes };
+            let progress = Arc::clone(tracked.get_or_insert_with(|| self.pool.outgoing.track(now)));
+            *progress.lock() = now;
+            let sent = self.chunks(snapshot.snapshot.path().to_owned(), parts.clone(), &progress).await;
+            if let Err(error) = sent {
+                // The cause may be a file that was damaged after it was verified, so read those of this batch again.
+                let reached = progress.lock().sent_bytes;
+                let mut start = sent_bytes;
+                for part in parts {
+                    if start <= reached {
+                        self.suspects.push(part.name);
+                    }
+                    start += part.bytes - part.from;
+                }
+                return Err(error);
+            }
+            if is_last {
+                return Ok(progress);
+            }
+        }
+    }
+
+    /// Waits until `bytes` more may be sent.
+    async fn pace(&self, bytes: usize) {
+        let repair_rate = self.pool.snapshot_throttle.sending_rate(bytes);
+        if repair_rate.is_none() || !self.degraded.is_degraded(self.pool) {
+            self.pool.snapshot_rate.pass(bytes).await;
+        }
+        if let Some(rate) = repair_rate {
+            self.pool.transfers.total_rate.pass_at(bytes, rate).await;
+        }
     }
 
     async fn offer(&self, vote: Vote, snapshot: &Snapshot, files: &[ManifestFile]) -> Result<Vec<u64>, CallError> {
@@ -206,7 +272,7 @@ impl Transfer<'_> {
         let feed = async move {
             while let Some(piece) = pieces.recv().await {
                 let (file, offset, data) = piece.map_err(|e| self.error("read", e))?;
-                self.pool.snapshot_rate.pass(data.len()).await;
+                self.pace(data.len()).await;
                 let bytes = data.len() as u64;
                 let crc = crc_fast::crc32_iscsi(&data);
                 let group_id = self.group.0;

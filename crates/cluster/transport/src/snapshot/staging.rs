@@ -28,7 +28,7 @@ pub(super) enum StagingError {
 }
 
 /// The directory that receives one group's snapshots. All methods block.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Staging {
     dir: PathBuf,
     /// Files whose checksums were verified when they became complete.
@@ -68,15 +68,24 @@ impl Staging {
         self.dir.join(format!("{CONTENT}{:032x}-{}", content.checksum, content.bytes))
     }
 
-    /// Removes all staged content that is not in `files`.
-    pub(super) fn keep_only(&self, files: &[ManifestFile]) -> io::Result<()> {
+    /// Removes all staged content that is not in `files`. Content that has the size of an unread file may be that file,
+    /// so it stays. Returns the number of bytes that stay for this reason.
+    pub(super) fn keep_only(&self, files: &[ManifestFile]) -> io::Result<u64> {
         let keep: BTreeSet<PathBuf> = files.iter().map(|file| self.path_of(file.content)).collect();
+        let unread = files.iter().map(|file| file.content).filter(|content| content.is_unread());
+        let sizes: BTreeSet<String> = unread.map(|content| content.bytes.to_string()).collect();
+        let mut undecided_bytes = 0;
         for path in self.entries(CONTENT)? {
-            if !keep.contains(&path) {
-                fs::remove_file(path)?;
+            if keep.contains(&path) {
+                continue;
+            }
+            if path.to_string_lossy().rsplit_once('-').is_some_and(|(_, size)| sizes.contains(size)) {
+                undecided_bytes += fs::metadata(&path)?.len();
+            } else {
+                fs::remove_file(&path)?;
             }
         }
-        Ok(())
+        Ok(undecided_bytes)
     }
 
     /// Returns how many bytes of `content` are staged. Removes a staged file that is too long.

@@ -37,6 +37,8 @@ pub struct Recorder {
     pub calls: Mutex<Vec<String>>,
     /// Files of the snapshots that were installed.
     pub installed: Mutex<Vec<BTreeMap<String, Vec<u8>>>>,
+    /// For each of them, whether its tables had passed their checks.
+    pub checked: Mutex<Vec<bool>>,
     /// Installations block while a test holds this lock.
     pub installing: tokio::sync::Mutex<()>,
     pub appends: Appends,
@@ -47,6 +49,7 @@ impl Recorder {
         Self {
             calls: Mutex::default(),
             installed: Mutex::default(),
+            checked: Mutex::default(),
             installing: tokio::sync::Mutex::default(),
             appends,
         }
@@ -128,6 +131,7 @@ impl RaftEndpoint for Recorder {
     ) -> Result<SnapshotResponse<TypeConfig>, EndpointError> {
         let mut files = BTreeMap::new();
         collect(snapshot.snapshot.path(), Path::new(""), &mut files);
+        self.checked.lock().unwrap().push(snapshot.snapshot.has_checked_tables());
         self.installed.lock().unwrap().push(files);
         let _ends = self.installing.lock().await;
         Ok(SnapshotResponse::new(vote))

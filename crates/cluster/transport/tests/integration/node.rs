@@ -1,7 +1,7 @@
 //! A test node: a pool, a server on its own port, and a service with predictable responses.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -28,6 +28,8 @@ pub struct Service {
     pub staging: PathBuf,
     /// Free space for snapshots, in bytes.
     pub free_bytes: AtomicU64,
+    /// How often a received table was checked.
+    pub table_checks: AtomicU64,
 }
 
 #[tonic::async_trait]
@@ -58,6 +60,11 @@ impl NodeService for Service {
     fn room_for_snapshot(&self, bytes: u64) -> Result<(), Error> {
         let has_space = bytes <= self.free_bytes.load(Ordering::SeqCst);
         if has_space { Ok(()) } else { Err(Error::definite(Reason::DiskFull, "no free space")) }
+    }
+
+    fn is_valid_table(&self, path: &Path) -> bool {
+        self.table_checks.fetch_add(1, Ordering::SeqCst);
+        std::fs::read(path).is_ok_and(|content| content != b"invalid")
     }
 
     async fn write_table(&self, _: v1::WriteTableRequest) -> Result<v1::WriteTableResponse, Error> {
@@ -155,6 +162,7 @@ impl TestNode {
             groups: Mutex::default(),
             staging: dir.path().join("staging"),
             free_bytes: AtomicU64::new(u64::MAX),
+            table_checks: AtomicU64::new(0),
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();

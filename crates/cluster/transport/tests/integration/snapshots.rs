@@ -11,7 +11,7 @@ use drover_transport::{GroupNetwork, Snapshot, Tuning};
 use drover_types::{GroupId, Reason};
 use drover_wire::proto::v1;
 use drover_wire::status_to_error;
-use futures::stream;
+use futures::{FutureExt, stream};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
@@ -188,6 +188,103 @@ async fn a_later_round_reads_only_new_files_and_those_of_a_failed_transfer() {
     std::fs::write(store.snapshot.path().join("1.sst"), &tables["1.sst"]).unwrap();
     assert_eq!(round(&["1.sst", "2.sst", "3.sst"]).await, (true, "1.sst 2.sst 3.sst".to_owned()));
     assert_eq!(*recorder.installed.lock().unwrap(), [tables]);
+}
+
+/// Like [`pair`], with a receiver of this release.
+async fn pair_with_release(release: &str) -> (TestNode, TestNode, Arc<Recorder>) {
+    let receiver = drover_transport::PeerOptions { version: release.to_owned(), ..options(2, 1, 2, tuning()) };
+    let a = TestNode::start(1).await;
+    let b = TestNode::start_with(receiver).await;
+    let recorder = Arc::new(Recorder::new(Appends::Never));
+    b.set_group(GROUP, Arc::<Recorder>::clone(&recorder));
+    (a, b, recorder)
+}
+
+/// A client in a cluster of `version`. Before it reads `name`, it waits for the result of that file's check.
+async fn network_with_check(
+    from: &TestNode,
+    to: &TestNode,
+    version: &'static str,
+    name: &'static str,
+    check: impl Future<Output = Result<(), String>> + Send + 'static,
+) -> GroupNetwork {
+    let check = check.boxed().shared();
+    let factory = from.pool.raft_network(GROUP).with_version_floor(move || version.parse().unwrap());
+    let mut factory = factory.with_snapshot_check(move |path| match path.ends_with(name) {
+        true => check.clone().boxed(),
+        false => std::future::ready(Ok(())).boxed(),
+    });
+    factory.new_snapshot_client(2, &drover_rafttypes::Node::new(&to.address, REPLICA)).await
+}
+
+/// Completes once the node has started to check this many tables.
+fn tables_checked(node: &TestNode, count: u64) -> impl Future<Output = ()> + Send + use<> {
+    let service = Arc::clone(&node.service);
+    eventually("the tables are checked", move || service.table_checks.load(Ordering::SeqCst) >= count)
+}
+
+#[tokio::test]
+async fn the_receiver_checks_the_first_tables_before_the_sender_reads_the_last() {
+    let (a, b, recorder) = pair_with_release("0.9.0").await;
+    let mut network = network_with_check(&a, &b, "0.9", "000005.sst", tables_checked(&b, 5).map(Ok)).await;
+    send(&mut network, snapshot(a.dir.path(), "s", &files(1))).await.unwrap();
+    assert_eq!(*recorder.installed.lock().unwrap(), [files(1)]);
+    assert_eq!(*recorder.checked.lock().unwrap(), [true]);
+    assert_eq!(b.service.table_checks.load(Ordering::SeqCst), 6, "each table is checked once");
+    assert_eq!(a.stats_of(b.id).snapshot_bytes_sent, TOTAL);
+}
+
+#[tokio::test]
+async fn a_table_that_fails_its_check_leaves_the_inspection_to_the_installation() {
+    let (a, b, recorder) = pair(tuning()).await;
+    let mut tables = files(1);
+    tables.insert("000002.sst".into(), b"invalid".to_vec());
+    send(&mut network(&a, &b.address).await, snapshot(a.dir.path(), "s", &tables)).await.unwrap();
+    assert_eq!(*recorder.checked.lock().unwrap(), [false]);
+}
+
+#[tokio::test]
+async fn a_damaged_file_is_not_sent_and_the_next_sender_keeps_the_files_before_it() {
+    let (a, b, recorder) = pair_with_release("0.9.0").await;
+    let damaged = tables_checked(&b, 3).map(|()| Err("the sender's store is corrupt".to_owned()));
+    let mut network = network_with_check(&a, &b, "0.9", "000003.sst", damaged).await;
+    let refused = send(&mut network, snapshot(a.dir.path(), "s", &files(1))).await.unwrap_err();
+    assert!(refused.to_string().contains("the sender's store is corrupt"), "{refused}");
+    assert_eq!(staged(&b).len(), 3);
+    assert!(recorder.installed.lock().unwrap().is_empty());
+
+    // The next sender offers the files before it knows any checksum.
+    let other = TestNode::start(3).await;
+    let pause = tokio::time::sleep(Duration::from_millis(300)).map(Ok);
+    let mut network = network_with_check(&other, &b, "0.9", "000000.sst", pause).await;
+    send(&mut network, snapshot(other.dir.path(), "s", &files(1))).await.unwrap();
+    assert_eq!(*recorder.installed.lock().unwrap(), [files(1)]);
+    assert_eq!(other.stats_of(b.id).snapshot_bytes_sent, TOTAL - (3 << 20));
+}
+
+#[tokio::test]
+async fn a_peer_of_release_0_8_is_offered_no_file_before_all_are_read() {
+    let (a, b, recorder) = pair_with_release("0.8.4").await;
+    let staging = b.service.staging.clone();
+    let nothing_offered = async move {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        if staging.exists() { Err("a file was offered early".to_owned()) } else { Ok(()) }
+    };
+    let mut network = network_with_check(&a, &b, "0.8", "000005.sst", nothing_offered).await;
+    send(&mut network, snapshot(a.dir.path(), "s", &files(1))).await.unwrap();
+    assert_eq!(*recorder.installed.lock().unwrap(), [files(1)]);
+}
+
+/// At the base rate, the transfer would take 48 s.
+#[tokio::test]
+async fn the_snapshot_of_a_degraded_group_exceeds_the_base_rate_while_the_log_is_idle() {
+    let slow = Tuning { snapshot_bytes_per_second: Some(128 << 10), snapshot_chunk_bytes: 32 << 10, ..tuning() };
+    let (a, b, recorder) = pair(slow).await;
+    a.pool.adapt_snapshot_rate(drover_transport::LogSyncs::default);
+    let mut network = network(&a, &b.address).await;
+    let sending = send(&mut network, snapshot(a.dir.path(), "s", &files(1)));
+    tokio::time::timeout(Duration::from_secs(40), sending).await.unwrap().unwrap();
+    assert_eq!(*recorder.installed.lock().unwrap(), [files(1)]);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use drover_coordinator::oracle::OracleClient;
 use drover_coordinator::{Coordinator, Dispatcher, RouteCache};
 use drover_front::{Front, FrontParts};
 use drover_raftgroup::SharedTimestamps;
-use drover_transport::{PeerIdentities, PeerPool};
+use drover_transport::{LogSyncs, PeerIdentities, PeerPool};
 
 use super::{Disk, Process};
 use crate::node::catalog::CatalogCaches;
@@ -35,6 +35,14 @@ impl Peers {
         let node = config.node.id;
         let dialer = ports.tls.dialer().clone();
         let pool = PeerPool::new(peer_options(config, &disk.data, process.version), known_peers, dialer.clone());
+        if config.adapts_snapshot_rate() {
+            // The pool can outlive the node, so it must not keep the log open.
+            let log = Arc::downgrade(&disk.log);
+            pool.adapt_snapshot_rate(move || {
+                let stats = log.upgrade().map(|log| log.stats()).unwrap_or_default();
+                LogSyncs { count: stats.fsyncs, micros: stats.write_micros }
+            });
+        }
         for peer in &config.bootstrap.nodes {
             pool.set_address(peer.id, peer.grpc.as_str());
             // The catalog takes precedence, but the local copy may predate an address change of all nodes.
