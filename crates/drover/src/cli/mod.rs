@@ -319,8 +319,9 @@ pub fn run(global: &Global, command: Command) -> ExitCode {
         Err(error) => return failed(global, &error.into()).into(),
     };
     let done = runtime.block_on(dispatch(global, command));
-    // A thread that reads standard input may block forever.
-    runtime.shutdown_background();
+    // Leave the runtime's threads to the exit. Joining them could hang, because one may be reading standard input.
+    // `shutdown_background` detaches them while they end, which can crash in glibc (its bug 19951).
+    std::mem::forget(runtime);
     done.unwrap_or_else(|error| failed(global, &error)).into()
 }
 

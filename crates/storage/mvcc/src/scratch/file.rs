@@ -10,6 +10,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::sync::{LazyLock, mpsc};
 
 use bytes::{Buf, BufMut, Bytes};
 use drover_types::Timestamp;
@@ -134,12 +135,21 @@ impl Drop for RunFile {
     fn drop(&mut self) {
         // Closing frees the file's blocks, which waits for the disk. The caller may be a runtime worker, or hold a lock
         // that apply needs. If no thread can start, the file is closed here.
-        let file = self.file.take();
-        if !drover_seams::is_simulated() {
-            let _ = std::thread::Builder::new().name("close-scratch".to_owned()).spawn(move || drop(file));
+        if let Some(file) = self.file.take()
+            && !drover_seams::is_simulated()
+        {
+            let _ = CLOSER.send(file);
         }
     }
 }
+
+/// The thread that closes scratch files. It never ends, because detaching a thread while it ends can crash in glibc.
+static CLOSER: LazyLock<mpsc::Sender<File>> = LazyLock::new(|| {
+    let (sender, files) = mpsc::channel();
+    let _ =
+        std::thread::Builder::new().name("close-scratch".to_owned()).spawn(move || files.into_iter().for_each(drop));
+    sender
+});
 
 /// Reads a run in order, and holds one block.
 #[derive(Debug)]
