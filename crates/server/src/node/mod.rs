@@ -2,11 +2,12 @@
 //!
 //! # Startup
 //!
-//! [`run_node`] builds the stages, each from those above it:
+//! The caller opens the [`Ports`], and [`run_node`] builds the other stages, each from those above it:
 //!
 //! | stage | what it has |
 //! |---|---|
 //! | [`Ports`] | the bound sockets, so a port conflict fails before any store opens; the running admin server; the [`Supervisor`] |
+//! | [`Process`] | the release's version, the wall clock and the identity of this run |
 //! | [`Disk`] | the Raft log and the node's own files |
 //! | [`Peers`] | the connections to other nodes, the cached catalog, the coordinator and the front |
 //! | [`Status`] | status, readiness and metrics |
@@ -14,14 +15,17 @@
 //! | [`Replicas`] | what the replicas share |
 //!
 //! [`Node::start`] then hands the node's background tasks, its *duties*, to the supervisor, and opens the replicas.
+//! Only the admin server and the reloading of certificates start earlier, because they must work while the log opens.
 //!
 //! # Shutdown
 //!
-//! 1. After a stop request, [`Node::drain`] transfers leadership and finishes the admitted requests. After a
+//! 1. After a stop request, [`Node::drain`] reports the node as unready, drains the optional ports, transfers leadership
+//!    and finishes the admitted requests. A request during [`Node::start`] takes effect when that has ended. After a
 //!    [failure](Node::failure), the node skips this step.
 //! 2. [`Node::close`] tells the duties to stop, stops and flushes the replicas, and joins the duties. It does not wait
 //!    for the replicas' own duties. A node that restarts because its stores have moved skips this step.
 //! 3. Dropping the node closes the log and unlocks the data directory.
+//! 4. If the failure [asks for a restart](NodeError::wants_restart), the binary executes itself again.
 //!
 //! # Invariants
 //!
@@ -220,7 +224,7 @@ pub(crate) async fn run_node(launch: Launch, mut ports: Ports, shutdown: Shutdow
 }
 
 impl Node {
-    /// Starts every duty, and opens the replicas.
+    /// Starts the duties, and opens the replicas. It can fail only before a replica opens, so nothing needs a flush then.
     async fn start(&self, ports: Ports, raise_version: bool) -> Result<(), NodeError> {
         let Ports { grpc, optional, api, ingress, metrics, .. } = ports;
         self.start_reporting(&ingress)?;
