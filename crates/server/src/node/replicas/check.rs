@@ -49,19 +49,34 @@ pub(super) async fn verify_tables(fsm: &FsmHandle, why: &str, reads_all: bool) -
             })
         })
     };
-    let mut tables = Vec::from_iter(list().await?);
-    let is_named = |path: &Path| path.file_name().is_some_and(|name| why.contains(&*name.to_string_lossy()));
-    tables.retain(|(path, _)| reads_all || is_named(path));
-    tables.sort_by_key(|(path, _)| !is_named(path));
-    for (path, bytes) in tables {
-        let file = path.clone();
-        if let Err(error) = aside(move || verify_table(&file, bytes)).await
-            && list().await?.contains_key(&path)
-        {
-            return Err(Failure { path, error });
+    loop {
+        let tables = choose_tables(Vec::from_iter(list().await?), why, reads_all);
+        let mut has_passed = tables.is_empty();
+        for (path, bytes) in tables {
+            let file = path.clone();
+            match aside(move || verify_table(&file, bytes)).await {
+                Ok(()) => has_passed = true,
+                Err(error) if list().await?.contains_key(&path) => return Err(Failure { path, error }),
+                // A compaction has deleted the file.
+                Err(_) => {}
+            }
+        }
+        if has_passed {
+            return Ok(());
         }
     }
-    Ok(())
+}
+
+/// Selects and orders the files for [`verify_tables`]. If compactions have replaced all those that `why` mentions, it
+/// selects the smallest file. A check that read nothing would clear a fault that still affects the whole disk.
+fn choose_tables(mut tables: Vec<(PathBuf, usize)>, why: &str, reads_all: bool) -> Vec<(PathBuf, usize)> {
+    let is_named = |path: &Path| path.file_name().is_some_and(|name| why.contains(&*name.to_string_lossy()));
+    tables.sort_by_key(|(path, bytes)| (!is_named(path), *bytes));
+    if !reads_all {
+        let named = tables.partition_point(|(path, _)| is_named(path));
+        tables.truncate(named.max(1));
+    }
+    tables
 }
 
 /// Verifies the live store's small files through a checkpoint in `scratch`, and returns its directory. Blocks.
@@ -104,4 +119,21 @@ fn verify_table(path: &Path, bytes: usize) -> io::Result<()> {
         std::thread::sleep(Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_table_is_checked_in_place_of_a_failed_one_that_was_compacted() {
+        let choose = |why, reads_all| {
+            let live = [("1.sst", 30), ("2.sst", 10), ("3.sst", 20)].map(|(name, bytes)| (PathBuf::from(name), bytes));
+            let chosen = choose_tables(live.into(), why, reads_all);
+            Vec::from_iter(chosen.into_iter().map(|(path, _)| path.display().to_string()))
+        };
+        assert_eq!(choose("cannot read 1.sst", false), ["1.sst"]);
+        assert_eq!(choose("cannot read 1.sst", true), ["1.sst", "2.sst", "3.sst"]);
+        assert_eq!(choose("cannot read 9.sst", false), ["2.sst"]);
+    }
 }
