@@ -15,6 +15,8 @@ use super::cluster_id::check_cluster_header;
 use super::lineage;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// The read timeout before a client of another lineage is refused. After it, the cached lineage decides.
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The read timeout for [`STATUS_CALLS`]. Operators use them when the catalog is unavailable, so they proceed even if
 /// the lineage cannot be read.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -83,7 +85,9 @@ pub(crate) async fn check(front: &Front, cluster: ClusterId, path: &str, headers
     let cached = front.lineage().read().clone().filter(|own| own.id.is_some() || named.id.is_none());
     let is_status = || STATUS_CALLS.iter().any(|call| path.starts_with(call));
     let own = match cached {
-        Some(own) => own,
+        Some(own) if own.continues(&named) => own,
+        // The cache may still lack a promotion or a restore that has just ended, and a client gives up after this refusal.
+        Some(own) => read(front, cluster, RECHECK_TIMEOUT).await.unwrap_or(own),
         None if same_cluster.is_err() => return same_cluster,
         // The local catalog replica may be stale, so use it only to admit a client, never to refuse one.
         None if local(front, cluster).is_some_and(|own| admit(&own, &named).is_ok()) => return Ok(()),
