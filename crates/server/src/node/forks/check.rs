@@ -95,7 +95,7 @@ impl ForkCheck {
     }
 
     /// Whether a replica on this node has stopped as forked, and has not been replaced yet.
-    pub fn has_forked_sibling(&self) -> bool {
+    fn has_forked_sibling(&self) -> bool {
         let replicas = self.nodes.view().directory.replicas();
         replicas.iter().any(|(_, replica)| matches!(replica, Replica::Stopped(why) if why.starts_with(FORKED)))
     }

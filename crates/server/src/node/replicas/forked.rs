@@ -89,9 +89,11 @@ impl Replicas {
         if self.compare(GroupId::DEFAULT).await.is_none() {
             return false;
         }
-        let Some(check) = self.fork_check(group) else { return true };
+        // The replica has stopped since the comparison. The next pass sees why.
+        let Some(check) = self.fork_check(group) else { return false };
         let untrusted = Arc::clone(&self.parts.untrusted);
-        let is_suspect = check.has_forked_sibling()
+        // A fork is listed only once its files are set aside. Until then, its replica still has a record.
+        let is_suspect = self.parts.records.here().into_iter().any(|(group, record)| self.is_forked(group, record.id))
             || aside(move || !untrusted.forks().is_empty()).await
             || self.parts.nodes.all().await.iter().any(|node| node.is_outdated || !node.forks.is_empty());
         let why = "it has left its group, and a restored node may have made the group lose entries";
@@ -103,9 +105,14 @@ impl Replicas {
         let exists = self.parts.caches.topology.current().groups.get(&group).is_some_and(|one| !one.is_tombstone());
         match (self.fork_check(group), self.parts.directory.replica(group)) {
             (Some(check), Some(Replica::Running(_))) => check.compare_with_leader(exists).await,
-            (Some(_), Some(Replica::Starting)) => None,
-            _ => Some(Finding::Agrees),
+            // A replica loses its check while the node stops, and may still have the only copy of some writes.
+            (None, Some(Replica::Running(_))) | (_, Some(Replica::Starting)) => None,
+            (_, Some(Replica::Stopped(_)) | None) => Some(Finding::Agrees),
         }
+    }
+
+    pub(super) fn is_forked(&self, group: GroupId, replica: ReplicaId) -> bool {
+        self.parts.untrusted.get(group, replica).is_some_and(|mark| mark.cause == Cause::Forked)
     }
 
     fn fork_check(&self, group: GroupId) -> Option<Arc<ForkCheck>> {
@@ -114,7 +121,7 @@ impl Replicas {
 
     /// Sets the closed store of `replica` aside with its whole log applied, if it has forked. Safe to repeat.
     pub(super) async fn preserve_fork(&self, group: GroupId, replica: ReplicaId) -> Result<(), String> {
-        if self.parts.untrusted.get(group, replica).is_none_or(|mark| mark.cause != Cause::Forked) {
+        if !self.is_forked(group, replica) {
             return Ok(());
         }
         self.set_fork_aside(group, replica).await.map_err(|error| {

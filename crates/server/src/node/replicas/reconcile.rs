@@ -35,6 +35,7 @@ impl Replicas {
             let seen = Arc::clone(&topology.borrow_and_update());
             let done = self.reconcile(&seen).await & self.reopen().await;
             tokio::select! {
+                biased;
                 () = stop.cancelled() => return,
                 changed = topology.changed() => if changed.is_err() { return },
                 _ = faults.changed() => {}
@@ -54,8 +55,7 @@ impl Replicas {
         let mut steps = hosting_steps(self.node, &have, topology);
         // The catalog never drops a replica of a group that only a lost timeline has created.
         for (group, ReplicaRecord { id: replica, .. }) in self.parts.records.here() {
-            let is_forked = self.parts.untrusted.get(group, replica).is_some_and(|mark| mark.cause == Cause::Forked);
-            if is_forked && topology.revision > 0 && !topology.groups.contains_key(&group) {
+            if self.is_forked(group, replica) && topology.revision > 0 && !topology.groups.contains_key(&group) {
                 steps.push(HostingStep::Destroy { group, replica });
             }
         }
@@ -67,6 +67,10 @@ impl Replicas {
         let removed = Vec::from_iter(steps.iter().filter_map(destroyed));
         let compared = futures::future::join_all(removed.iter().map(|group| self.may_delete(*group))).await;
         let mut needed = self.unable_to_commit(topology, &removed).await;
+        // A node that stops has closed its connections, so it may have missed the evidence that keeps a replica.
+        if self.parts.supervisor.stop_token().is_cancelled() {
+            return false;
+        }
         needed.extend(removed.into_iter().zip(compared).filter(|(_, may_delete)| !may_delete).map(|(group, _)| group));
         steps.retain(|step| destroyed(step).is_none_or(|group| !needed.contains(&group)));
         let results = futures::future::join_all(steps.into_iter().map(|step| self.run_step(step))).await;
