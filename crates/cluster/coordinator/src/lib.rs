@@ -59,6 +59,7 @@ mod routing;
 mod scan;
 mod served;
 mod standby;
+mod tables;
 mod tenants;
 mod timestamps;
 pub mod txn;
