@@ -166,6 +166,9 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::SpansCatchUp,
     Guard::OldSnapshotsIgnoreSpans,
     Guard::SpansMatchApplied,
+    // These need a read or an import within a second of a range's release.
+    Guard::FilesOutliveSnapshots,
+    Guard::DropPausesCompactions,
     // These need a follower that is suspended at one step.
     Guard::StandbyWritesFenced,
     Guard::FollowerCommandsFenced,

@@ -25,3 +25,5 @@ pub const TXN_INCREMENT_TTLS: Version = Version::new(0, 9);
 pub const RESERVATION_WAITS: Version = Version::new(0, 9);
 /// A snapshot's offer may list files whose checksums follow in a later offer.
 pub const PARTIAL_SNAPSHOT_OFFERS: Version = Version::new(0, 9);
+/// The entry that names a move's table file states when the file has garbage.
+pub const TABLES_STATE_GARBAGE: Version = Version::new(0, 9);

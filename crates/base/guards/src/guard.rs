@@ -796,6 +796,12 @@ guards! {
     /// H99: a backup would miss the changes of a range that moved away during the read.
     OldSnapshotsIgnoreSpans:
         "drover-mvcc::integration" "spans::a_snapshot_keeps_the_changes_of_a_range_that_has_moved_away";
+    /// H116: a digest or an export would miss the rows of a range that is dropped during the read.
+    FilesOutliveSnapshots:
+        "drover-mvcc::integration" "cleanup::a_snapshot_keeps_the_files_of_a_range_that_is_dropped_after_it";
+    /// H116: a compaction would move new rows into a file that is then deleted with the dropped range.
+    DropPausesCompactions:
+        "drover-mvcc::integration" "cleanup::rows_that_return_to_a_dropped_range_before_its_files_are_deleted_stay";
     /// H100: a backup would miss what an older release has written.
     SpansMatchApplied:
         "drover-mvcc::integration" "spans::a_store_that_an_older_release_wrote_is_read_whole_until_it_is_swept";

@@ -107,7 +107,7 @@ impl Group {
                         continue;
                     }
                 }
-                () = self.wait_for_log_growth(durable) => {}
+                () = self.wait_for_early_flush(durable) => {}
                 many = wait_for_index(&mut applied, due) => {
                     if many.is_err() {
                         return;
@@ -150,13 +150,14 @@ impl Group {
             && self.fsm.store().can_defer_flush(safe_point)
     }
 
-    /// Waits until the log after index `durable` is large enough to warrant a flush.
-    async fn wait_for_log_growth(&self, durable: u64) {
+    /// Waits until the log after index `durable` is large enough to warrant a flush, or has dropped table files.
+    async fn wait_for_early_flush(&self, durable: u64) {
         // An idle replica needs no timer. The sender lives as long as `self`.
         drop(self.fsm.applied_log_id().wait_for(|applied| index(*applied) > durable).await);
         // Always sleep first: the log may be ahead of apply, in which case the last flush did not clear the condition.
         tokio::time::sleep(LOG_POLL_INTERVAL).await;
-        while self.log.followed_by(self.options.log_keep_bytes / 2) <= durable {
+        while self.log.followed_by(self.options.log_keep_bytes / 2) <= durable && !self.fsm.store().drop_awaits_flush()
+        {
             tokio::time::sleep(LOG_POLL_INTERVAL).await;
         }
     }

@@ -297,7 +297,11 @@ impl Shared {
             *durable = imports;
         }
         let to = (!table.to.done).then_some(&table.to.cursor[..]);
-        Ok(self.tables.ingest_between(table.file, current.home.store(), &table.rows, interval, &table.from, to)?)
+        let store = current.home.store();
+        Ok(match table.garbage_from {
+            Some(at) => self.tables.ingest_copy(table.file, store, &table.rows, interval, (&table.from[..], to), at),
+            None => self.tables.ingest_between(table.file, store, &table.rows, interval, &table.from, to),
+        }?)
     }
 
     /// Reports the error in `done`, if any, before it stops Raft.

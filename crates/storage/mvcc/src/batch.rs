@@ -335,7 +335,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Deletes all versions, locks and records in an interval, or in the whole shard with [`Interval::all`]. Later
-    /// writes to the interval in this batch are kept.
+    /// writes to the interval in this batch are kept. The next [`GroupStore::flush`] deletes the table files inside it.
     pub fn delete_range(&mut self, shard: ShardId, interval: &Interval) {
         let range = PhysicalRange::new(shard, interval);
         let is_outside = |key: &Vec<u8>| !range.contains(key);
@@ -582,6 +582,9 @@ impl<'a> Batch<'a> {
                 }
             }
         }
+        let of_versions = self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data);
+        let store = self.store;
+        let pending_drop = store.dropped.begin_drop(store, of_versions.map(|(_, range)| range.clone()).collect());
         let mut derived = self.store.derived();
         derived.usage.writing(&self.base, &self.data);
         self.update_spans()?;
@@ -594,6 +597,9 @@ impl<'a> Batch<'a> {
             self.store.publish_kept(Arc::clone(kept));
         }
         let sequence = self.base.sequence();
+        if let Some(pending_drop) = pending_drop {
+            pending_drop.committed(sequence);
+        }
         for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
             derived.deleted(range, sequence);
             self.store.spans().deleted_at = sequence;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use drover_guards::{self as guards, Guard};
 use drover_types::{Interval, JobId, ShardId, Timestamp};
 
@@ -19,6 +19,9 @@ use crate::scan::split;
 use crate::tracker::{decode_entry, tracker_range};
 use crate::value::{is_absent_at, is_tombstone};
 use crate::view::{Caching, View};
+
+/// The rows of a chunk share buffers of up to this size, which saves three allocations for each.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Limits on the size of a chunk and on the work to produce it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,20 +146,27 @@ fn read_chunk(
     let mut chunk = ExportChunk { rows: Vec::new(), cursor: Bytes::copy_from_slice(after), done: false };
     let mut bytes = 0;
     let mut scanned = 0;
+    let mut buffer = BytesMut::new();
     while let Some((key, value)) = rows.entry() {
         let size = key.len() + value.len();
         let selected = kind == RowKind::Record || selector.selects(key, value)?;
         if selected && bytes + size > budget.bytes && !chunk.rows.is_empty() {
             return Ok(chunk);
         }
-        if selected || guards::on(Guard::ProgressWithoutRows) {
-            chunk.cursor = Bytes::copy_from_slice(without_shard(key));
-        }
         scanned += size;
         if selected {
             bytes += size;
-            let value = Some(Bytes::copy_from_slice(value));
-            chunk.rows.push(RawRow { kind, key: chunk.cursor.clone(), value });
+            if buffer.capacity() < size {
+                buffer = BytesMut::with_capacity(bytes.min(BUFFER_BYTES).max(size));
+            }
+            let mut copy = |part: &[u8]| {
+                buffer.extend_from_slice(part);
+                buffer.split().freeze()
+            };
+            chunk.cursor = copy(without_shard(key));
+            chunk.rows.push(RawRow { kind, key: chunk.cursor.clone(), value: Some(copy(value)) });
+        } else if guards::on(Guard::ProgressWithoutRows) {
+            chunk.cursor = Bytes::copy_from_slice(without_shard(key));
         }
         rows.next();
         if bytes >= budget.bytes || (scanned >= budget.scanned_bytes && guards::on(Guard::ScanBudget)) {

@@ -40,6 +40,7 @@ mod checkpoint;
 mod cursor;
 mod derived;
 mod digest;
+mod dropped;
 mod engine;
 mod env;
 mod error;

@@ -1,8 +1,10 @@
 //! Rows as they are copied between stores: the stored bytes without the shard prefix, which differs between stores.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use drover_types::{DataKey, Interval, ShardId, Timestamp};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::engine::Family;
 use crate::kept::KeptHistory;
@@ -10,6 +12,12 @@ use crate::record::{decode_kept_key, decode_record_key};
 use crate::value::unframed;
 
 const SHARD_BYTES: usize = 8;
+/// A larger row is hashed in place. A smaller one is copied first, which costs less than starting a streaming hash.
+const COPIED_ROW_BYTES: usize = 4 << 10;
+
+thread_local! {
+    static HASH_INPUT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The kind of a row, encoded as one byte on disk and on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -130,7 +138,20 @@ impl RowChecksum {
     pub fn of(kind: RowKind, key: &[u8], value: &[u8]) -> RowChecksum {
         // Keys are far below 4 GiB: requests are limited to a few KiB.
         let key_len = (key.len() as u32).to_be_bytes();
-        RowChecksum { hash: xxh3_128(&[&[kind.tag()], &key_len[..], key, value].concat()), rows: 1 }
+        let tag = [kind.tag()];
+        let parts: [&[u8]; 4] = [&tag, &key_len, key, value];
+        let hash = if key.len() + value.len() > COPIED_ROW_BYTES {
+            let mut hasher = Xxh3::new();
+            parts.iter().for_each(|part| hasher.update(part));
+            hasher.digest128()
+        } else {
+            HASH_INPUT.with_borrow_mut(|input| {
+                input.clear();
+                parts.iter().for_each(|part| input.extend_from_slice(part));
+                xxh3_128(input)
+            })
+        };
+        RowChecksum { hash, rows: 1 }
     }
 
     /// Returns the checksum delta of changing a row from `old` to `new`.
@@ -205,6 +226,15 @@ mod tests {
         let checksum = RowChecksum::of(RowKind::Version, b"key", b"value");
         assert_eq!(checksum, RowChecksum { hash: xxh3_128(b"\x01\0\0\0\x03keyvalue"), rows: 1 });
         assert_eq!(format!("{:032x}", checksum.hash), "9e632f348f38c449e7f07867ed3897ed");
+    }
+
+    #[test]
+    fn a_large_row_has_the_checksum_of_the_same_input_as_a_small_one() {
+        for value_bytes in [COPIED_ROW_BYTES - 3, COPIED_ROW_BYTES - 2, 100_000] {
+            let value: Vec<u8> = (0..=250).cycle().take(value_bytes).collect();
+            let input = [&b"\x01\0\0\0\x03key"[..], &value].concat();
+            assert_eq!(RowChecksum::of(RowKind::Version, b"key", &value).hash, xxh3_128(&input));
+        }
     }
 
     #[test]

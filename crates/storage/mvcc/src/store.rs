@@ -18,6 +18,7 @@ use crate::batch::Batch;
 use crate::bounds::PhysicalRange;
 use crate::checkpoint;
 use crate::derived::{Derived, Sequence};
+use crate::dropped::DroppedRanges;
 use crate::engine::{self, Db, Family, handle};
 use crate::env::{EnvResources, OpenDir};
 use crate::error::StoreError;
@@ -47,6 +48,7 @@ pub struct GroupStore {
     _memtables: Registration,
     gc: Arc<GcState>,
     sweeper: Sweeper,
+    pub(crate) dropped: DroppedRanges,
     derived: Mutex<Derived>,
     pub(crate) rows: RowCache,
     spans: Mutex<Spans>,
@@ -94,6 +96,7 @@ impl GroupStore {
             db,
             gc,
             sweeper: Sweeper::default(),
+            dropped: DroppedRanges::default(),
             derived: Mutex::new(Derived::new(&resources.derived)),
             durable: Mutex::new(None),
             commits: AtomicU64::new(0),
@@ -203,18 +206,20 @@ impl GroupStore {
     }
 
     /// Atomically flushes all column families and returns the applied state that is now durable. Activates the garbage
-    /// collection rules set so far. Blocks on disk I/O, but commits may run concurrently.
+    /// collection rules set so far, and deletes the table files of deleted ranges. Blocks on disk I/O, but commits may
+    /// run concurrently.
     ///
     /// # Errors
     /// If the disk fails. Data that was already durable remains so.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
-        let _one_at_a_time = self.flushing.lock();
+        let one_at_a_time = self.flushing.lock();
         // Gives each open span its own bound on disk.
         self.update_spans(|span| std::mem::take(&mut span.is_open))?;
         // Read these first, because the flush may or may not cover concurrent commits.
         let commits = self.commits.load(Ordering::Acquire);
         let rules = self.gc.latest();
         let applied = self.applied_state()?;
+        let flushed = View::latest(&self.db).sequence();
         let mut options = FlushOptions::default();
         options.set_wait(true);
         match self.resources.options.in_step {
@@ -228,7 +233,10 @@ impl GroupStore {
         self.durable_commits.store(commits, Ordering::Release);
         self.gc.activate(rules);
         self.durable.lock().clone_from(&applied);
+        drop(one_at_a_time);
+        self.dropped.delete_files(self, flushed)?;
         if self.resources.options.in_step {
+            let _manual = self.dropped.begin_manual_compaction();
             engine::compact_due(&self.db);
         }
         Ok(applied)
@@ -332,9 +340,15 @@ impl GroupStore {
 
     /// Whether the latest garbage collection rules need another flush to take effect. This can be true even if all
     /// commits are durable: a flush that starts between a commit and its [`GroupStore::set_gc`] covers the commit but
-    /// not the rules. It is also true if a restart would have to repeat a sweep.
+    /// not the rules. It is also true if a restart would have to repeat a sweep, or a deleted range awaits a flush.
     pub fn gc_awaits_flush(&self) -> bool {
-        self.gc.awaits_flush() || self.spans().has_unsaved()
+        self.gc.awaits_flush() || self.drop_awaits_flush() || self.spans().has_unsaved()
+    }
+
+    /// Whether the next flush will delete the table files of a deleted range. Compactions and sweeps are paused until
+    /// then, so the caller should flush soon. Reads only memory.
+    pub fn drop_awaits_flush(&self) -> bool {
+        self.dropped.is_pausing()
     }
 
     /// Whether a flush would write few rows, and would let a sweep at `safe_point` free few. Reads only memory.
@@ -368,7 +382,7 @@ impl GroupStore {
     /// # Errors
     /// [`StoreError::Corruption`] or a disk error. Earlier removals are kept, and the next call restarts the sweep.
     pub fn sweep(&self, bytes: usize) -> Result<SweepProgress, StoreError> {
-        if self.resources.is_paused(self.dir()) {
+        if self.resources.is_paused(self.dir()) || self.drop_awaits_flush() {
             return Ok(SweepProgress::default());
         }
         self.open_tables();
@@ -381,14 +395,28 @@ impl GroupStore {
     /// # Errors
     /// If the disk fails.
     pub fn update_compactions(&self) -> Result<(), StoreError> {
-        let is_off = (self.resources.options.in_step || self.resources.is_paused(self.dir())).to_string();
-        let set = |family| self.db.set_options_cf(handle(&self.db, family), &[("disable_auto_compactions", &*is_off)]);
-        // After a failed sync of the manifest, RocksDB protects the tables that it may name. Setting an option ends that
-        // protection, so deletions resume only if the store has not failed.
+        self.dropped.update_compactions(self)
+    }
+
+    /// Turns a column family's automatic compactions off if there is a reason to, and otherwise on. The caller holds the
+    /// lock of the dropped ranges, within [`GroupStore::keeping_files`].
+    pub(crate) fn set_auto_compactions(&self, family: Family) -> Result<(), StoreError> {
+        let awaits_flush =
+            family == Family::Data && self.drop_awaits_flush() && guards::on(Guard::DropPausesCompactions);
+        let is_off = (self.is_deterministic() || self.resources.is_paused(self.dir()) || awaits_flush).to_string();
+        Ok(self.db.set_options_cf(handle(&self.db, family), &[("disable_auto_compactions", &*is_off)])?)
+    }
+
+    /// Runs `work`, and only then unlinks the files that have become obsolete.
+    ///
+    /// After a failed sync of the manifest, RocksDB protects the tables that it may name. Setting an option ends that
+    /// protection, so deletions resume only if the store has not failed.
+    pub(crate) fn keeping_files(&self, work: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
         self.db.disable_file_deletions()?;
-        let updated = Family::ALL.into_iter().try_for_each(set);
+        let result = work();
         self.wait_until_writable()?;
-        Ok(self.db.enable_file_deletions().and(updated)?)
+        self.db.enable_file_deletions()?;
+        result
     }
 
     /// Makes sweeps compact as soon as there are `garbage_bytes`, however much they must rewrite, but only if the new
@@ -406,6 +434,7 @@ impl GroupStore {
     pub fn compact(&self) -> Result<(), StoreError> {
         self.flush()?;
         while self.sweep(usize::MAX)?.more {}
+        let _manual = self.dropped.begin_manual_compaction();
         engine::compact(&self.db);
         self.rows.clear();
         Ok(())
@@ -441,6 +470,10 @@ impl GroupStore {
     /// See [`crate::StoreEnvOptions::in_step`].
     pub(crate) fn is_deterministic(&self) -> bool {
         self.resources.options.in_step
+    }
+
+    pub(crate) fn max_open_files(&self) -> usize {
+        self.resources.options.max_open_files as usize
     }
 
     pub(crate) fn derived(&self) -> MutexGuard<'_, Derived> {

@@ -122,6 +122,7 @@ pub(super) fn commands() -> Vec<stored::command::Body> {
             sum: sum(),
             row_bytes: 4,
             highest: 5,
+            garbage_from: Some(6),
         }),
         Step::ApplyWriteFence(stored::ApplyWriteFence {}),
         Step::Seal(stored::SealRange {}),

@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drover_catalog::features;
 use drover_fsm::moving::{Chunk, ChunkRows, MoveStep, Stream, TableChunk};
 use drover_mvcc::{CopyMark, RawRow, RowKind, TableBuilder, TableId};
 use drover_seams::blocking;
@@ -54,9 +55,12 @@ impl Round<'_> {
             }
         }
         let Some((from, _)) = marks.first().cloned() else { return Ok(None) };
+        let may_state_garbage = self.cluster.parts.coordinator.cluster_version().has(features::TABLES_STATE_GARBAGE);
+        let garbage_from = may_state_garbage.then(|| builder.garbage_from());
         Ok(Some(match aside(move || builder.finish()).await? {
             Some((id, rows, content)) => {
-                let step = MoveStep::ImportTable(TableChunk { armed_at: self.armed_at, from, to: end, file: id, rows });
+                let chunk = TableChunk { armed_at: self.armed_at, from, to: end, file: id, rows, garbage_from };
+                let step = MoveStep::ImportTable(chunk);
                 Table { file: Some((id, content)), step, row_bytes: rows.row_bytes, marks }
             }
             None => {

@@ -34,6 +34,7 @@ pub(super) fn encode(table: &TableChunk) -> pb::ImportTable {
         sum: Some(encode_checksum(table.rows.checksum)),
         row_bytes: table.rows.row_bytes,
         highest: table.rows.highest.raw(),
+        garbage_from: table.garbage_from.map(Timestamp::raw),
     }
 }
 
@@ -45,7 +46,9 @@ pub(super) fn decode(message: pb::ImportTable) -> Result<TableChunk, String> {
         highest: Timestamp::from_raw(message.highest),
     };
     let to = Stream { cursor: message.to, done: message.done };
-    Ok(TableChunk { armed_at: message.armed_at, from: message.from, to, file: decode_id(message.file)?, rows })
+    let file = decode_id(message.file)?;
+    let garbage_from = message.garbage_from.map(Timestamp::from_raw);
+    Ok(TableChunk { armed_at: message.armed_at, from: message.from, to, file, rows, garbage_from })
 }
 
 /// The part of a `Command` that leads to a table. Decoding skips every other field without reading it.
@@ -82,8 +85,11 @@ mod tests {
         let file = TableId::new(1 << 64 | 2, 3).unwrap();
         let checksum = RowChecksum { hash: 0, rows: 4 };
         let rows = TableSummary { shard: ShardId(9), checksum, row_bytes: 5, highest: Timestamp::from_raw(6) };
-        let table =
-            TableChunk { armed_at: 7, from: "f".into(), to: Stream { cursor: "t".into(), done: true }, file, rows };
+        let to = Stream { cursor: "t".into(), done: true };
+        let table = TableChunk { armed_at: 7, from: "f".into(), to, file, rows, garbage_from: None };
+        let with_garbage = TableChunk { garbage_from: Some(Timestamp::from_raw(8)), ..table.clone() };
+        assert_eq!(encode(&with_garbage).encode_to_vec(), [encode(&table).encode_to_vec(), vec![80, 8]].concat());
+        assert_eq!(decode(encode(&with_garbage)), Ok(with_garbage));
         let command = |step| Command::Move(Box::new(MoveCommand { job: JobId(5), epoch: JobEpoch(6), step }));
         let import = command(MoveStep::ImportTable(table));
         let golden = [

@@ -110,6 +110,8 @@ pub struct TableChunk {
     pub file: TableId,
     /// What the file holds.
     pub rows: TableSummary,
+    /// See [`drover_mvcc::TableBuilder::garbage_from`]. Without it, every replica reads the file to find its garbage.
+    pub garbage_from: Option<Timestamp>,
 }
 
 impl TableChunk {

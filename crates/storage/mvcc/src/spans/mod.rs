@@ -169,6 +169,22 @@ impl Spans {
         }
     }
 
+    /// Gives `range`, which has no versions, spans of its own. Its rows can then be counted without a sweep.
+    pub fn isolate(&mut self, range: &PhysicalRange) {
+        self.cut(&range.lower, Timestamp::ZERO);
+        let Some(upper) = range.upper.as_ref().filter(|upper| !self.by_lower.contains_key(*upper)) else { return };
+        let mut above = Span::UNKNOWN;
+        self.update(upper, |span| {
+            above = *span;
+            // Only a sweep lowers a bound, so an unknown one must stay due.
+            if above.newest != Timestamp::MAX {
+                *span = Span { newest: above.newest, is_open: above.is_open, ..Span::EMPTY };
+            }
+            true
+        });
+        self.insert(upper, above);
+    }
+
     /// Makes a sweep count `range` again, because a batch deletes it. Joins its spans first, so that the batch need not
     /// write a row for each. Some boundaries stay, because a sweep may have to step over the deleted rows.
     pub fn delete(&mut self, range: &PhysicalRange) {

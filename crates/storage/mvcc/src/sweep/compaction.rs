@@ -9,9 +9,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::bounds::PhysicalRange;
+use crate::dropped::ManualCompaction;
 use crate::engine::{self, Db, Family};
 use crate::error::StoreError;
 use crate::stats::TableTotals;
+use crate::store::GroupStore;
 
 /// How long one sweep step waits for a compaction.
 const WAIT: Duration = Duration::from_millis(50);
@@ -31,7 +33,15 @@ pub(super) struct Compacted {
 }
 
 /// Compacts a range on the calling thread.
-pub(super) fn compact(db: &Db, family: Family, range: &PhysicalRange) -> Compacted {
+pub(super) fn compact_here(store: &GroupStore, family: Family, range: &PhysicalRange) -> Compacted {
+    compact(store.db(), family, range, begin(store, family))
+}
+
+fn begin(store: &GroupStore, family: Family) -> Option<ManualCompaction> {
+    (family == Family::Data).then(|| store.dropped.begin_manual_compaction())
+}
+
+fn compact(db: &Db, family: Family, range: &PhysicalRange, _manual: Option<ManualCompaction>) -> Compacted {
     let before = TableTotals::of(db, family).row_bytes;
     engine::compact_range(db, family, range);
     let freed = before.saturating_sub(TableTotals::of(db, family).row_bytes);
@@ -39,10 +49,12 @@ pub(super) fn compact(db: &Db, family: Family, range: &PhysicalRange) -> Compact
 }
 
 impl Compaction {
-    pub fn start(db: &Arc<Db>, family: Family, range: PhysicalRange) -> Result<Self, StoreError> {
+    pub fn start(store: &GroupStore, family: Family, range: PhysicalRange) -> Result<Self, StoreError> {
+        let db = store.db();
+        let manual = begin(store, family);
         let (sender, outcome) = mpsc::channel();
         let own = Arc::clone(db);
-        let run = move || sender.send(compact(&own, family, &range)).expect("the receiver outlives the thread");
+        let run = move || sender.send(compact(&own, family, &range, manual)).expect("the receiver outlives the thread");
         let thread = thread::Builder::new().name("store-compact".to_owned()).spawn(run);
         let thread = thread.map_err(|error| StoreError::io("starting a compaction of", db.path(), &error))?;
         Ok(Self { outcome, thread: Some(thread) })

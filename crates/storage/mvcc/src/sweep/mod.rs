@@ -6,7 +6,7 @@
 //!
 //! RocksDB compacts in response to writes, so garbage would stay on disk once they slow down. A sweep therefore also
 //! measures the garbage (`census`) and compacts where that is worth the work (`plan`). On a full disk, far less
-//! garbage is worth it. It then merges the small files that a move has left (`merge`).
+//! garbage is worth it. It then merges the small files that a slow move has left (`merge`).
 //!
 //! # Invariants
 //!
@@ -135,12 +135,13 @@ impl Work {
         }
         self.next.clear();
         self.families = families_to_compact(store.db(), !self.is_planned);
-        if !self.is_planned {
+        // The files of a range that was deleted during this step would count as garbage, although a flush will free them.
+        if !self.is_planned && !store.drop_awaits_flush() {
             self.plan_compactions(store)?;
         }
         // Compacting garbage changes the files, so merges wait for the next sweep.
         if self.plan.is_done() {
-            self.merges = merge::ranges(store.db(), &ranges, self.limits.free_bytes);
+            self.merges = merge::ranges(store.db(), &ranges, self.limits.free_bytes, store.max_open_files());
         }
         Ok(progress)
     }
@@ -192,9 +193,9 @@ impl Work {
         if store.is_deterministic() {
             // The compaction's own flush would number the files in an arbitrary order.
             store.flush()?;
-            return Ok(Some(compaction::compact(store.db(), family, &range)));
+            return Ok(Some(compaction::compact_here(store, family, &range)));
         }
-        self.running = Some(Compaction::start(store.db(), family, range)?);
+        self.running = Some(Compaction::start(store, family, range)?);
         Ok(None)
     }
 }

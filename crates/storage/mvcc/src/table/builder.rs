@@ -11,8 +11,10 @@ use rocksdb::{Options, SstFileWriter};
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::TableId;
-use crate::engine::{Family, family_options};
-use crate::row::{RawRow, RowChecksum, with_shard};
+use crate::engine::{Family, family_options, strip_stamp};
+use crate::row::{RawRow, RowChecksum};
+use crate::spans::KEY_TRAILER_BYTES;
+use crate::value::absent_from;
 
 static OPTIONS: LazyLock<Options> = LazyLock::new(|| family_options(Family::Data, None));
 
@@ -29,6 +31,13 @@ pub struct TableSummary {
     pub highest: Timestamp,
 }
 
+impl TableSummary {
+    /// The size of the rows as a store's spans count it.
+    pub(super) fn span_bytes(&self) -> u64 {
+        self.row_bytes + self.checksum.rows * (size_of::<ShardId>() as u64 + KEY_TRAILER_BYTES)
+    }
+}
+
 /// Builds one table file from versions in key order. Its methods compress, so they block.
 pub struct TableBuilder {
     writer: SstFileWriter<'static>,
@@ -36,6 +45,10 @@ pub struct TableBuilder {
     memory: File,
     interval: Interval,
     summary: TableSummary,
+    /// The physical key and the commit timestamp of the last row. The key starts with the shard even before the first.
+    last_key: Vec<u8>,
+    last_commit_ts: Timestamp,
+    garbage_from: Timestamp,
 }
 
 impl TableBuilder {
@@ -47,7 +60,15 @@ impl TableBuilder {
         let memory = File::from(memfd_create("drover-table", MemfdFlags::CLOEXEC)?);
         let writer = SstFileWriter::create(&OPTIONS);
         writer.open(format!("/proc/self/fd/{}", memory.as_raw_fd())).map_err(io::Error::other)?;
-        Ok(Self { writer, memory, interval, summary: TableSummary { shard, ..TableSummary::default() } })
+        Ok(Self {
+            writer,
+            memory,
+            interval,
+            summary: TableSummary { shard, ..TableSummary::default() },
+            last_key: shard.0.to_be_bytes().to_vec(),
+            last_commit_ts: Timestamp::ZERO,
+            garbage_from: Timestamp::MAX,
+        })
     }
 
     /// Appends rows.
@@ -60,13 +81,28 @@ impl TableBuilder {
             let (Some(commit_ts), Some(value)) = (commit_ts, &row.value) else {
                 return Err(io::Error::other("a table holds only versions"));
             };
+            if strip_stamp(&self.last_key[size_of::<ShardId>()..]) == strip_stamp(&row.key) {
+                self.garbage_from = self.garbage_from.min(self.last_commit_ts);
+            }
+            if let Some(absent_from) = absent_from(value) {
+                self.garbage_from = self.garbage_from.min(absent_from.max(commit_ts));
+            }
+            self.last_key.truncate(size_of::<ShardId>());
+            self.last_key.extend_from_slice(&row.key);
+            self.last_commit_ts = commit_ts;
+            self.writer.put(&self.last_key, value).map_err(io::Error::other)?;
             let summary = &mut self.summary;
-            self.writer.put(with_shard(summary.shard, &row.key), value).map_err(io::Error::other)?;
             summary.checksum = summary.checksum.plus(RowChecksum::of(row.kind, &row.key, value));
             summary.row_bytes += row.bytes() as u64;
             summary.highest = summary.highest.max(commit_ts);
         }
         Ok(self)
+    }
+
+    /// The lowest safe point at which one of the rows so far is replaced, deleted or expired. [`Timestamp::MAX`] if
+    /// there is none.
+    pub fn garbage_from(&self) -> Timestamp {
+        self.garbage_from
     }
 
     /// The compressed size so far.

@@ -18,18 +18,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard, Place, crash_point};
-use drover_types::{Interval, ShardId, Timestamp};
+use drover_types::{Interval, Timestamp};
 use parking_lot::Mutex;
 use rocksdb::IngestExternalFileOptions;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{TableId, TableSummary, file};
 use crate::bounds::PhysicalRange;
-use crate::engine::{Family, handle};
+use crate::engine::{Family, handle, strip_stamp};
 use crate::error::StoreError;
 use crate::install::parent;
 use crate::row::with_shard;
-use crate::spans::{KEY_TRAILER_BYTES, Span};
+use crate::scan::after_version;
+use crate::spans::Span;
 use crate::store::GroupStore;
 use crate::view::View;
 
@@ -192,14 +193,40 @@ impl TableDir {
         from: &[u8],
         to: Option<&[u8]>,
     ) -> Result<(), StoreError> {
-        let whole = PhysicalRange::new(rows.shard, interval);
-        let upper = to.map(|to| with_shard(rows.shard, &[to, &[0]].concat()));
-        let range = whole.intersection(&PhysicalRange { lower: with_shard(rows.shard, from), upper });
-        let bytes = rows.row_bytes + rows.checksum.rows * (size_of::<ShardId>() as u64 + KEY_TRAILER_BYTES);
-        let mut span = Span { newest: rows.highest, bytes, ..Span::EMPTY };
+        let mut span = Span { newest: rows.highest, bytes: rows.span_bytes(), ..Span::EMPTY };
         // The range has no safe point until the move ends. A sweep then finds its garbage, and cuts it into spans.
         span.expect_garbage(Timestamp::ZERO);
-        self.ingest_range(id, store, range.unwrap_or(whole), span)
+        self.ingest_range(id, store, between(rows, interval, from, to), span)
+    }
+
+    /// Like [`TableDir::ingest_between`], if the store has no other rows between the two cursors. No sweep reads the
+    /// file before the safe point reaches `garbage_from`, which is [`super::TableBuilder::garbage_from`], or a write follows.
+    ///
+    /// # Errors
+    /// See [`TableDir::ingest`].
+    pub fn ingest_copy(
+        &self,
+        id: TableId,
+        store: &GroupStore,
+        rows: &TableSummary,
+        interval: &Interval,
+        (from, to): (&[u8], Option<&[u8]>),
+        garbage_from: Timestamp,
+    ) -> Result<(), StoreError> {
+        let range = between(rows, interval, from, to);
+        // A cursor may lie between two versions of a key, but a span's boundary must not.
+        let after_key = |cursor: &[u8]| after_version(strip_stamp(&with_shard(rows.shard, cursor)), Timestamp::ZERO);
+        let lower = if from.is_empty() { Vec::new() } else { after_key(from) };
+        let keys =
+            PhysicalRange::new(rows.shard, interval).intersection(&PhysicalRange { lower, upper: to.map(after_key) });
+        if let Some(keys) = &keys {
+            store.spans().isolate(keys);
+        }
+        self.ingest_range(id, store, range.clone(), Span { newest: rows.highest, ..Span::EMPTY })?;
+        let mut counted = Span { bytes: rows.span_bytes(), ..Span::EMPTY };
+        counted.expect_garbage(garbage_from);
+        store.spans().add(&keys.unwrap_or(range), counted);
+        Ok(())
     }
 
     fn ingest_range(
@@ -297,6 +324,13 @@ impl TableDir {
         file::remove(&self.path_of(id).with_extension(PART))?;
         file::remove(&self.path_of(id)).map(|()| true)
     }
+}
+
+/// The physical keys between two cursors of an export.
+fn between(rows: &TableSummary, interval: &Interval, from: &[u8], to: Option<&[u8]>) -> PhysicalRange {
+    let whole = PhysicalRange::new(rows.shard, interval);
+    let upper = to.map(|to| with_shard(rows.shard, &[to, &[0]].concat()));
+    whole.intersection(&PhysicalRange { lower: with_shard(rows.shard, from), upper }).unwrap_or(whole)
 }
 
 fn mismatch() -> io::Error {

@@ -26,12 +26,13 @@ pub(super) fn write_at(path: &Path, offset: u64, data: &[u8]) -> io::Result<()> 
 
 fn write_direct(path: &Path, offset: u64, data: &[u8]) -> io::Result<()> {
     let file = open(path, OFlags::DIRECT)?;
-    let mut buffer = vec![0_u8; WRITE_BYTES + ALIGNMENT];
+    // The buffer never outgrows this capacity, so it keeps its address.
+    let mut buffer: Vec<u8> = Vec::with_capacity(WRITE_BYTES + ALIGNMENT);
     let start = buffer.as_ptr().align_offset(ALIGNMENT);
     data.chunks(WRITE_BYTES).zip((offset..).step_by(WRITE_BYTES)).try_for_each(|(part, offset)| {
-        let aligned = &mut buffer[start..start + part.len()];
-        aligned.copy_from_slice(part);
-        file.write_all_at(aligned, offset)
+        buffer.resize(start, 0);
+        buffer.extend_from_slice(part);
+        file.write_all_at(&buffer[start..], offset)
     })
 }
 

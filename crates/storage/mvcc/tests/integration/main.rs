@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "test helpers may panic and print")]
 
+mod cleanup;
 mod cold;
 mod collection;
 mod corruption;

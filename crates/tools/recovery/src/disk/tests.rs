@@ -165,7 +165,8 @@ fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
     let rows = versions(&open(source.path(), GROUP));
     let builder = TableBuilder::new(shard, all.clone()).unwrap().append(&rows).unwrap();
     let (id, summary, content) = builder.finish().unwrap().unwrap();
-    let table = TableChunk { armed_at: 1, from: "".into(), to: Stream::default(), file: id, rows: summary };
+    let table =
+        TableChunk { armed_at: 1, from: "".into(), to: Stream::default(), file: id, rows: summary, garbage_from: None };
     let prepare = MoveStep::PrepareImport { interval: all.clone(), shard, source: GroupId(3) };
     let steps = [prepare, MoveStep::ImportTable(table)];
     let steps = steps.map(|step| Command::Move(Box::new(MoveCommand { job: JobId(1), epoch: JobEpoch(1), step })));

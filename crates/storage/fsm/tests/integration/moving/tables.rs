@@ -37,10 +37,21 @@ fn log(commands: impl IntoIterator<Item = Command>) -> Vec<Entry> {
 /// Gives `target` a file with `rows`, which are the whole range, and returns its step.
 fn staged(target: &Machine, shard: ShardId, rows: &[RawRow]) -> (MoveStep, TableId) {
     let builder = TableBuilder::new(shard, moving()).unwrap().append(rows).unwrap();
+    let garbage_from = Some(builder.garbage_from());
     let (id, summary, content) = builder.finish().unwrap().unwrap();
     target.handle.tables().append(id, 0, &content).unwrap();
     let to = Stream { cursor: "z".into(), done: true };
-    (MoveStep::ImportTable(TableChunk { armed_at: 7, from: Bytes::new(), to, file: id, rows: summary }), id)
+    (
+        MoveStep::ImportTable(TableChunk {
+            armed_at: 7,
+            from: Bytes::new(),
+            to,
+            file: id,
+            rows: summary,
+            garbage_from,
+        }),
+        id,
+    )
 }
 
 fn logged(kind: RowKind, rows: Vec<RawRow>) -> MoveStep {

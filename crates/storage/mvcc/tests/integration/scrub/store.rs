@@ -88,7 +88,7 @@ fn tables_of_every_shape_are_verified() {
         // The last level has another compression, and a table may hold nothing but a range deletion.
         store.compact().unwrap();
         let mut batch = store.batch();
-        batch.delete_range(ShardId(1), &Interval::all());
+        batch.delete_range(ShardId(2), &Interval::all());
         batch.commit().unwrap();
         store.flush().unwrap();
         check_all();
