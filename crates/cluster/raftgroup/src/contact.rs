@@ -39,6 +39,9 @@ pub(crate) const WITHDRAWAL_POLL: Duration = Duration::from_millis(250);
 pub(crate) const FREQUENT_LEADERS: usize = 8;
 /// A paused replication stream cannot see that openraft has closed it, so the pause must end by itself.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// A replica that has not responded for this long is away, and its next response is its return.
+const AWAY_AFTER: Duration = Duration::from_secs(2);
+const RETURN_POLL: Duration = Duration::from_millis(100);
 
 /// The state that a replica shares with its network links. It works even while the Raft task is blocked on the disk.
 #[derive(Default)]
@@ -93,6 +96,22 @@ impl Contact {
 
     pub fn record_response(&self, from: u64) {
         self.responses.lock().insert(from, Instant::now());
+    }
+
+    /// Sleeps for `delay`. If `target` is away, wakes up as soon as it responds, and then returns true.
+    pub async fn sleep_unless_returning(&self, target: u64, delay: Duration) -> bool {
+        let last_response = || self.responses.lock().get(&target).copied();
+        let before = last_response();
+        if before.is_some_and(|at| at.elapsed() < AWAY_AFTER) {
+            tokio::time::sleep(delay).await;
+            return false;
+        }
+        let returned = async {
+            while last_response() == before {
+                tokio::time::sleep(RETURN_POLL).await;
+            }
+        };
+        tokio::time::timeout(delay, returned).await.is_ok()
     }
 
     pub fn is_probing(&self) -> bool {
@@ -311,6 +330,18 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_the_return_of_a_replica_that_was_away_ends_a_backoff() {
+        let contact = Contact::default();
+        let respond = async |from: u64| contact.record_response(from);
+        let short = 3 * RETURN_POLL;
+        // The responder, the delay, and whether replica 2 has returned. Its second response is no return.
+        for (from, delay, expect) in [(3, short, false), (2, Duration::from_secs(3_600), true), (2, short, false)] {
+            let (has_returned, ()) = tokio::join!(contact.sleep_unless_returning(2, delay), respond(from));
+            assert_eq!(has_returned, expect, "{from}, {delay:?}");
+        }
+    }
 
     #[test]
     fn the_longer_heartbeat_interval_stays_well_below_the_election_timeout() {

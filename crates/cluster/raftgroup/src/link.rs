@@ -29,6 +29,8 @@ pub struct AnyLink {
     pub(crate) sending: Sending,
     /// How often the snapshot was restarted. Raft uses one client for all attempts to send a replica a snapshot.
     pub(crate) restarts: u32,
+    /// The position in the network's backoff, once an attempt to send a snapshot has failed.
+    pub(crate) failed_snapshots: Option<usize>,
     /// Notified to end the replication stream to this replica.
     pub(crate) left_behind: Arc<Notify>,
 }
@@ -60,6 +62,15 @@ impl AnyLink {
         self.contact.record_response(self.target);
         self.contact.record_round_trip(NodeId(self.target), sent);
         Ok(response)
+    }
+
+    /// Waits before the next attempt to send a snapshot. Each costs a checkpoint, so the backoff grows to many seconds
+    /// while the replica is down. Raft's own wait would not end when the replica returns.
+    async fn back_off_after_snapshot(&mut self) {
+        let failures = self.failed_snapshots.unwrap_or(0);
+        let Some(delay) = self.link.backoff().and_then(|mut delays| delays.nth(failures)) else { return };
+        let has_returned = self.contact.sleep_unless_returning(self.target, delay).await;
+        self.failed_snapshots = Some(if has_returned { 0 } else { failures + 1 });
     }
 }
 
@@ -154,15 +165,27 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let cancel = cancel.boxed().shared();
         let round = self.sending.track(&snapshot, self.restarts);
+        let error = tokio::select! {
+            biased;
+            sent = self.link.full_snapshot(vote, snapshot, Box::pin(cancel.clone()), option) => match sent {
+                Err(StreamingError::Unreachable(error)) => error,
+                sent => return sent,
+            },
+            () = round.restart.notified() => {
+                self.restarts += 1;
+                Unreachable::from_string("the log after the snapshot is being purged")
+            }
+        };
+        // The round would keep the log during the wait.
+        drop(round);
         tokio::select! {
             biased;
-            sent = self.link.full_snapshot(vote, snapshot, Box::pin(cancel), option) => return sent,
-            () = round.restart.notified() => {}
+            closed = cancel => Err(StreamingError::Closed(closed)),
+            // Raft retries with a new checkpoint.
+            () = self.back_off_after_snapshot() => Err(StreamingError::Unreachable(error)),
         }
-        self.restarts += 1;
-        // Raft retries with a new checkpoint.
-        Err(StreamingError::Unreachable(Unreachable::from_string("the log after the snapshot is being purged")))
     }
 
     async fn transfer_leader(
@@ -174,6 +197,11 @@ impl RaftNetworkV2<TypeConfig> for AnyLink {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        self.link.backoff()
+        let mut delays = self.link.backoff()?;
+        match self.failed_snapshots {
+            // This client has already waited, so Raft adds only the shortest delay.
+            Some(_) => delays.next().map(|shortest| Backoff::new(std::iter::repeat(shortest))),
+            None => Some(delays),
+        }
     }
 }

@@ -210,6 +210,7 @@ impl AnyNetwork {
             contact: Arc::clone(&self.contact),
             sending: self.sending.clone(),
             restarts: 0,
+            failed_snapshots: None,
             left_behind: self.streams.to(target),
         }
     }

@@ -16,8 +16,8 @@ use crate::error::StoreError;
 use crate::format;
 use crate::meta::{APPLIED_KEY, FORMAT_KEY};
 use crate::record::{decode_kept_key, decode_record_key};
-use crate::scan::decode_value;
 use crate::scrub::table::Table;
+use crate::value::unframed;
 use crate::view::{Caching, View};
 
 /// A summary of a checkpoint's contents.
@@ -77,8 +77,8 @@ pub fn inspect_checkpoint_metadata(dir: &Path) -> Result<CheckpointInfo, StoreEr
     open_for_inspection(dir).map(|(_, info)| info)
 }
 
-/// Does the work of [`inspect_checkpoint`] for one table file, which need not be part of a store yet. The rate limit
-/// counts stored bytes.
+/// Does the work of [`inspect_checkpoint`] for one table file, which need not be part of a store yet. It has no rate
+/// limit, because files are checked as they arrive.
 ///
 /// # Errors
 /// If a block or a row is invalid or has an unknown layout, or the disk fails. The row may be one that a newer file has
@@ -88,15 +88,8 @@ pub fn inspect_table(path: &Path) -> io::Result<()> {
     let named = Family::ALL.into_iter().find(|family| table.family() == Some(family.name().as_bytes()));
     // Only versions are ingested.
     let family = named.unwrap_or(Family::Data);
-    loop {
-        let started = Instant::now();
-        let read = table.visit_next(|key, value| check_row(family, key, value).map_err(io::Error::other))?;
-        if read == 0 {
-            return Ok(());
-        }
-        let due = Duration::from_secs_f64(read as f64 / INSPECT_RATE as f64);
-        std::thread::sleep(due.saturating_sub(started.elapsed()));
-    }
+    while table.visit_next(|key, value| check_row(family, key, value).map_err(io::Error::other))? > 0 {}
+    Ok(())
 }
 
 fn open_for_inspection(dir: &Path) -> Result<(Db, CheckpointInfo), StoreError> {
@@ -113,7 +106,7 @@ fn check_row(family: Family, key: &[u8], value: &[u8]) -> Result<(), StoreError>
     match family {
         Family::Data => {
             DataKey::decode(key).map_err(|e| StoreError::bad_row(family.name(), key, e))?;
-            decode_value(key, value).map(|_| ())
+            unframed(value).map(|_| ()).map_err(|why| StoreError::bad_row(family.name(), key, why))
         }
         Family::Records if decode_kept_key(key).is_some() => Ok(()),
         Family::Records => decode_record_key(key).map(|_| ()).map_err(|e| StoreError::bad_row(family.name(), key, e)),

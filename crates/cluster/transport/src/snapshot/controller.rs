@@ -2,6 +2,7 @@
 //!
 //! The *baseline* is the latency at the base rate. The rate rises while syncs stay near it, and halves when they do not.
 //! If clients slow the log down by themselves, the rate therefore falls to the base rate, and the baseline follows.
+//! While nothing syncs, no write can be delayed, and the rate doubles.
 
 use std::time::Duration;
 
@@ -40,7 +41,11 @@ impl RateController {
         if let Some(latency) = observation.sync_latency.filter(|_| self.rate == self.base_rate) {
             self.baseline = Some(self.baseline.map_or(latency, |baseline| (baseline * 3 + latency) / 4));
         }
-        let next = if is_slow { self.rate / 2 } else { self.rate.saturating_add(self.rate / 4) };
+        let next = match observation.sync_latency {
+            None => self.rate.saturating_mul(2),
+            Some(_) if is_slow => self.rate / 2,
+            Some(_) => self.rate.saturating_add(self.rate / 4),
+        };
         // A rate far above the achieved one is untested, and would take long to come down.
         self.rate = next.min(observation.achieved_rate.saturating_mul(2)).max(self.base_rate);
     }
@@ -68,8 +73,8 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_rises_on_an_idle_node() {
-        assert_eq!(rates(&mut RateController::new(BASE), &[None; 3]), [1_280, 1_600, 2_000]);
+    fn the_rate_doubles_on_an_idle_node() {
+        assert_eq!(rates(&mut RateController::new(BASE), &[None; 3]), [2_048, 4_096, 8_192]);
     }
 
     #[test]
@@ -82,8 +87,8 @@ mod tests {
     #[test]
     fn clients_that_arrive_later_are_measured_at_the_base_rate() {
         let mut controller = RateController::new(BASE);
-        rates(&mut controller, &[None; 4]);
-        assert_eq!(rates(&mut controller, &[Some(1); 4]), [1_250, BASE, BASE, 1_280]);
+        rates(&mut controller, &[None; 2]);
+        assert_eq!(rates(&mut controller, &[Some(1); 4]), [2_048, BASE, BASE, 1_280]);
     }
 
     #[test]

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use drover_types::{NodeId, Reason};
 use tokio::sync::{Semaphore, watch};
@@ -14,8 +13,6 @@ use super::send::pooled;
 use crate::CallError;
 use crate::network::SnapshotCheck;
 
-/// Rate limit for verifying and checksumming, in bytes per second. It leaves disk and CPU for other work.
-const READ_RATE: u64 = 256 << 20;
 /// A listing that reads more than this many bytes waits for its turn.
 const LARGE: u64 = 64 << 20;
 
@@ -24,6 +21,7 @@ type FileId = (PathBuf, u64, u64);
 
 /// Lists the snapshots for one replica.
 pub(crate) struct Listing {
+    /// It pauses between its reads, and so paces the listing.
     check: Option<SnapshotCheck>,
     /// The table files that were read. Checkpoints link to them, and a store never changes one or reuses its name.
     known: HashMap<FileId, Content>,
@@ -62,12 +60,11 @@ impl Listing {
             if self.known.contains_key(&id) {
                 continue;
             }
-            let began = Instant::now();
             let path = dir.join(&id.0);
             if let Some(check) = &self.check {
                 check(path.clone()).await.map_err(|why| CallError::not_sent(node, Reason::ReplicaStopped, why))?;
             }
-            let content = pooled(move || paced_checksum(&path, began)).await.map_err(unreadable)?;
+            let content = pooled(move || manifest::checksum(&path)).await.map_err(unreadable)?;
             if manifest::is_table(&id.0) {
                 self.known.insert(id, content);
             }
@@ -80,11 +77,4 @@ impl Listing {
     pub(super) fn forget(&mut self, name: &Path) {
         self.known.retain(|(known, _, _), _| known != name);
     }
-}
-
-fn paced_checksum(path: &Path, began: Instant) -> io::Result<Content> {
-    let content = manifest::checksum(path)?;
-    let due = Duration::from_secs_f64(content.bytes as f64 / READ_RATE as f64);
-    std::thread::sleep(due.saturating_sub(began.elapsed()));
-    Ok(content)
 }

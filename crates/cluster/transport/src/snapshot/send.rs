@@ -35,7 +35,7 @@ const ROUND_S: u64 = 1;
 /// The rate limit never shrinks a chunk below this many bytes.
 const MIN_CHUNK_BYTES: usize = 4 << 10;
 
-/// Maximum number of large snapshots being checksummed concurrently. The read rate limit applies to each separately.
+/// Maximum number of large snapshots being checksummed concurrently. Each is paced separately.
 const MAX_CONCURRENT_LISTINGS: usize = 2;
 
 /// Allows one snapshot transfer at a time per peer and group, and counts the running transfers.
