@@ -28,6 +28,11 @@ impl Group {
     /// # Errors
     /// If the disk fails or the file is damaged. The sender must start the file again.
     pub async fn write_table_part(&self, id: TableId, offset: u64, data: Bytes) -> Result<u64, Error> {
+        if offset == 0 {
+            // The flush runs while the file arrives. If it fails, apply repeats it and reports the error.
+            let fsm = self.fsm.clone();
+            tokio::spawn(async move { fsm.prepare_ingestion().await });
+        }
         let written = self.with_tables(move |tables| tables.append(id, offset, &data)).await;
         written.map_err(|error| self.table_error("store", id, &error))
     }

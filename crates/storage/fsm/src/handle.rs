@@ -20,6 +20,7 @@ use crate::codec::applied::Applied;
 use crate::codec::table;
 use crate::comparison::Compared;
 use crate::digest::DigestCache;
+use crate::durable_imports::DurableImports;
 use crate::error::{ApplyError, ReadError, Severity};
 use crate::group_dir::GroupDir;
 use crate::moving::TableChunk;
@@ -31,8 +32,7 @@ pub(crate) struct Shared {
     pub(crate) group: GroupId,
     pub(crate) dir: GroupDir,
     pub(crate) tables: Arc<TableDir>,
-    /// The imports that have been flushed since their start and since the last digest.
-    pub(crate) durable_imports: Mutex<Vec<(JobId, ShardId)>>,
+    pub(crate) durable_imports: Mutex<DurableImports>,
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
     pub(crate) compared: Mutex<Compared>,
@@ -227,6 +227,14 @@ impl FsmHandle {
         self.run_maintenance(|shared| shared.flush().map(|applied| applied.log_id)).await
     }
 
+    /// Flushes now if the ingestion of a move's table file would have to. In apply, that flush delays every later entry.
+    ///
+    /// # Errors
+    /// See [`FsmHandle::flush`].
+    pub async fn prepare_ingestion(&self) -> io::Result<()> {
+        self.run_maintenance(Shared::flush_imports).await
+    }
+
     /// Scans the next `bytes` of rows and permanently removes deleted and expired keys. Runs on a blocking thread.
     ///
     /// # Errors
@@ -285,17 +293,11 @@ impl Shared {
     }
 
     /// Ingests a table file into the live store.
-    ///
-    /// The file is durable at once, so after a crash, earlier entries replay on top of its rows. Since the start
-    /// of the import, only a digest can have read them. A flush after each of those two is therefore enough.
     pub(crate) fn ingest(&self, table: &TableChunk, interval: &Interval) -> Result<(), ApplyError> {
-        let current = self.cell.load();
-        let imports: Vec<_> = current.state.moves.imports.iter().map(|import| (import.job, import.shard)).collect();
-        let mut durable = self.durable_imports.lock();
-        if imports.iter().any(|import| !durable.contains(import)) && guards::on(Guard::FlushBeforeIngest) {
-            self.flush()?;
-            *durable = imports;
+        if guards::on(Guard::FlushBeforeIngest) {
+            self.flush_imports()?;
         }
+        let current = self.cell.load();
         let to = (!table.to.done).then_some(&table.to.cursor[..]);
         let store = current.home.store();
         Ok(match table.garbage_from {

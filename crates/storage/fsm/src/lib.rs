@@ -48,6 +48,7 @@ mod cost;
 mod crash;
 mod digest;
 mod due;
+mod durable_imports;
 mod error;
 mod fingerprint;
 #[cfg(feature = "fuzzing")]

@@ -41,17 +41,8 @@ fn staged(target: &Machine, shard: ShardId, rows: &[RawRow]) -> (MoveStep, Table
     let (id, summary, content) = builder.finish().unwrap().unwrap();
     target.handle.tables().append(id, 0, &content).unwrap();
     let to = Stream { cursor: "z".into(), done: true };
-    (
-        MoveStep::ImportTable(TableChunk {
-            armed_at: 7,
-            from: Bytes::new(),
-            to,
-            file: id,
-            rows: summary,
-            garbage_from,
-        }),
-        id,
-    )
+    let chunk = TableChunk { armed_at: 7, from: Bytes::new(), to, file: id, rows: summary, garbage_from };
+    (MoveStep::ImportTable(chunk), id)
 }
 
 fn logged(kind: RowKind, rows: Vec<RawRow>) -> MoveStep {
@@ -109,6 +100,22 @@ async fn a_refused_table_adds_no_rows() {
     refusing.apply(log(commands)).await.unwrap();
     expected.apply(log([empty])).await.unwrap();
     assert_eq!(digest(&refusing), digest(&expected));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flush_ahead_of_a_table_spares_apply_its_own() {
+    let (_dir, mut target) = target();
+    let (table, _) = staged(&target, COPY, &versions());
+    let mut entries = log([Command::AdvanceJobHorizon(JobId(1)), of_job(1, table)]);
+    let later = entries.split_off(2);
+    let flushed = target.handle.flushed_log_id();
+    target.apply(entries).await.unwrap();
+    target.handle.prepare_ingestion().await.unwrap();
+    assert_eq!(flushed.borrow().map(|id| id.index), Some(1));
+
+    target.apply(later).await.unwrap();
+    assert_eq!(target.handle.state().moves.imports[0].sum.rows, 4);
+    assert_eq!(flushed.borrow().map(|id| id.index), Some(1));
 }
 
 /// Hazard H75.
