@@ -200,7 +200,7 @@ impl TableDir {
     }
 
     /// Like [`TableDir::ingest_between`], if the store has no other rows between the two cursors. No sweep reads the
-    /// file before the safe point reaches `garbage_from`, which is [`super::TableBuilder::garbage_from`], or a write follows.
+    /// file until it is written to, or the safe point reaches its [`super::TableBuilder::garbage_from`].
     ///
     /// # Errors
     /// See [`TableDir::ingest`].
