@@ -251,7 +251,7 @@ impl Client {
         Err(majority.explain(last))
     }
 
-    fn nodes_in_order(&self) -> Vec<Arc<Node>> {
+    pub(crate) fn nodes_in_order(&self) -> Vec<Arc<Node>> {
         let topology = self.inner.topology.load();
         let mut nodes = topology.nodes().to_vec();
         nodes.sort_by_key(|node| node.is_in_backoff());

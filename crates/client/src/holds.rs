@@ -6,6 +6,7 @@ use drover_types::{Error, Interval, Reason, Timestamp};
 use drover_wire::proto::v1;
 use tokio::sync::watch;
 
+use crate::node::Node;
 use crate::request::millis;
 use crate::{Client, Keyspace};
 
@@ -196,6 +197,29 @@ impl Client {
             let name = name.clone();
             async move { Ok(client.renew_hold(&name, lease).await?.is_some()) }
         })
+    }
+
+    /// Returns a [pinned](Client::pinned) client in `default` whose changes to the catalog fail with `VERSION_MISMATCH`
+    /// unless a hold has exactly the timestamp `at`. It opens its own connections to the nodes that this client knows.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` for a malformed address; definite.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime.
+    #[doc(hidden)]
+    pub fn while_held(&self, at: Timestamp) -> Result<Client, Error> {
+        let this = self.current();
+        let settings = this.inner.settings.clone();
+        let mut caller = this.inner.caller.clone();
+        caller.hold = Some(at.raw().into());
+        let mut nodes = Vec::new();
+        for known in this.nodes_in_order() {
+            let id = known.id().filter(|_| !known.is_endpoint());
+            nodes.push(Node::new(known.address(), id, settings.connect_timeout, &caller)?);
+        }
+        let topology = this.inner.topology.load().with_nodes(nodes);
+        Ok(Client::with_topology(settings, topology, caller).with_deadline(self.deadline()).pinned())
     }
 
     /// Ends a hold, and returns whether it existed.

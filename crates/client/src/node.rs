@@ -71,6 +71,8 @@ pub(crate) struct Caller {
     dialer: Dialer,
     /// The epoch, if the client is the follower of a standby.
     pub(crate) follower: Option<AsciiMetadataValue>,
+    /// The timestamp of the hold that the client's changes to the catalog depend on.
+    pub(crate) hold: Option<AsciiMetadataValue>,
 }
 
 impl Caller {
@@ -147,6 +149,9 @@ impl Interceptor for Caller {
         }
         if let Some(epoch) = &self.follower {
             request.metadata_mut().insert(drover_wire::FOLLOWER_HEADER, epoch.clone());
+        }
+        if let Some(at) = &self.hold {
+            request.metadata_mut().insert(drover_wire::HOLD_HEADER, at.clone());
         }
         Ok(request)
     }

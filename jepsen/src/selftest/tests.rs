@@ -107,6 +107,7 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::BackupParentHeld,
     Guard::RestoreAfterItsTime,
     Guard::RestoreFenced,
+    Guard::RestoreCommandsFenced,
     Guard::PruneReadsTwice,
     Guard::BackupChecksums,
     Guard::RecoveryNewestOwner,

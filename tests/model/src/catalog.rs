@@ -123,7 +123,8 @@ impl ModelCatalog {
         // Each delivery gets a new request id, because the model does not test request deduplication.
         let number = self.catalog.meta().map_or(0, |meta| meta.next_request);
         let request_id = RequestId(u128::from(number).to_be_bytes());
-        let command = CatalogCommand { request_id, actor: "model".to_owned(), now: now(), follower: None, kind };
+        let command =
+            CatalogCommand { request_id, actor: "model".to_owned(), now: now(), follower: None, hold: None, kind };
         match catch_unwind(AssertUnwindSafe(|| self.catalog.apply(&command))) {
             Ok(Ok(_)) => {}
             Ok(Err(_)) => return false,

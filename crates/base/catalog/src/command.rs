@@ -5,7 +5,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use drover_types::{
-    CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, PhysicalMs, ReplicaId, RouteId, StoreId,
+    CatalogVersion, GroupId, Interval, JobEpoch, JobId, NodeId, PhysicalMs, ReplicaId, RouteId, StoreId, Timestamp,
 };
 
 use crate::access::AccessCommand;
@@ -58,6 +58,9 @@ pub struct CatalogCommand {
     /// The epoch of the standby's follower that sent the command. The catalog refuses it once another follower has taken
     /// over. Set only if [`CatalogCommandKind::carries_follower`].
     pub follower: Option<u64>,
+    /// If set, the catalog refuses the command unless a live hold has exactly this timestamp. A hold that is set without
+    /// a timestamp gets a new one, which therefore works as a fencing token.
+    pub hold: Option<Timestamp>,
     /// The operation.
     pub kind: CatalogCommandKind,
 }
@@ -262,7 +265,7 @@ pub struct Heartbeat {
 impl CatalogCommand {
     /// Creates a command whose time the leader fills in.
     pub fn new(request_id: RequestId, actor: String, kind: CatalogCommandKind) -> Self {
-        Self { request_id, actor, now: PhysicalMs::default(), follower: None, kind }
+        Self { request_id, actor, now: PhysicalMs::default(), follower: None, hold: None, kind }
     }
 
     /// Runs the checks that do not depend on catalog state. The leader calls this before proposing, to keep oversized
@@ -279,7 +282,9 @@ impl CatalogCommand {
 
     /// The minimum cluster version for logging this command.
     pub(crate) fn required_version(&self) -> Option<Version> {
-        self.kind.required_version().max(self.follower.map(|_| legacy::STANDBYS))
+        let of_follower = self.follower.map(|_| legacy::STANDBYS);
+        let of_hold = self.hold.map(|_| features::HOLD_CONDITIONS);
+        self.kind.required_version().max(of_follower).max(of_hold)
     }
 }
 

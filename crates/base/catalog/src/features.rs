@@ -27,3 +27,5 @@ pub const RESERVATION_WAITS: Version = Version::new(0, 9);
 pub const PARTIAL_SNAPSHOT_OFFERS: Version = Version::new(0, 9);
 /// The entry that names a move's table file states when the file has garbage.
 pub const TABLES_STATE_GARBAGE: Version = Version::new(0, 9);
+/// A catalog command can [depend on a hold](crate::CatalogCommand::hold). Until then, the node checks the hold itself.
+pub const HOLD_CONDITIONS: Version = Version::new(0, 9);

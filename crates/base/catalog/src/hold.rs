@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drover_guards::{self as guards, Guard};
 use drover_types::{PhysicalMs, Timestamp};
 
 use crate::access::check_name;
@@ -45,6 +46,23 @@ impl Hold {
     pub fn oldest<'a>(floor: Timestamp, holds: impl IntoIterator<Item = &'a Arc<Self>>, keyspace: &str) -> Timestamp {
         let own = holds.into_iter().filter(|hold| hold.keyspaces.iter().any(|name| name == keyspace));
         own.map(|hold| hold.at).fold(floor, Timestamp::min)
+    }
+
+    /// Checks the [condition of a command](crate::CatalogCommand::hold).
+    ///
+    /// # Errors
+    /// Unless one of `holds` has the timestamp `at`, and is live at `now`.
+    pub fn require<'a>(
+        holds: impl IntoIterator<Item = &'a Arc<Self>>,
+        at: Timestamp,
+        now: PhysicalMs,
+    ) -> Result<(), CatalogRefusal> {
+        let is_held = holds.into_iter().any(|hold| hold.at == at && hold.is_live(now));
+        if is_held || !guards::on(Guard::RestoreCommandsFenced) {
+            Ok(())
+        } else {
+            Err(CatalogRefusal::HoldEnded { at })
+        }
     }
 
     /// Whether the lease is still running at `now`.

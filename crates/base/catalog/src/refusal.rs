@@ -99,6 +99,12 @@ pub enum CatalogRefusal {
     /// Groups may already have collected the snapshot.
     #[error("the snapshot at {at} can no longer be held (the oldest is {floor}); nothing was changed; use a newer one")]
     HoldTooOld { at: Timestamp, floor: Timestamp },
+    /// The command depends on a hold that no longer exists.
+    #[error(
+        "the call depends on a hold at {at}, which has expired or was replaced or released; nothing was changed; take \
+         the hold again, and check that the call is still needed"
+    )]
+    HoldEnded { at: Timestamp },
     /// The limit on holds is reached.
     #[error(
         "there are {MAX_HOLDS} holds, which is the limit; nothing was changed; release one from `drover hold list`"

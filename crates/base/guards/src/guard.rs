@@ -849,6 +849,9 @@ guards! {
     /// H61: a suspended restore would wake after its job has ended, and bring deleted keys back.
     RestoreFenced:
         "drover-backup" "tests::restore::a_restore_resumes_from_every_step_and_its_first_runner_writes_nothing_after_the_end";
+    /// H61: a suspended restore would detach a keyspace, lift a quota or replace a user after its job has ended.
+    RestoreCommandsFenced:
+        "drover-catalog" "apply::tests::holds::a_command_that_depends_on_a_hold_is_refused_once_that_has_ended";
     /// H61: a client could write to a standby, and a suspended follower to a cluster that was promoted.
     StandbyWritesFenced:
         "drover-coordinator" "keyspace::sender::tests::only_the_current_follower_writes_a_standby_and_nothing_else";

@@ -26,6 +26,7 @@ fn reason(refusal: &CatalogRefusal) -> Reason {
         CatalogRefusal::RequestReused { .. } => Reason::IdempotencyReused,
         CatalogRefusal::StaleVersion { .. }
         | CatalogRefusal::StalePlan { .. }
+        | CatalogRefusal::HoldEnded { .. }
         | CatalogRefusal::Job(JobRefusal::OtherEpoch { .. }) => Reason::VersionMismatch,
         CatalogRefusal::Job(JobRefusal::Unknown { .. }) => Reason::UnknownJob,
         CatalogRefusal::UnknownRoute { .. } => Reason::UnknownRoute,

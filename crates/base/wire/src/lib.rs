@@ -112,6 +112,8 @@ pub const NO_HISTORY_ID: &str = "none";
 pub const SUCCESSOR_HEADER: &str = "drover-successor";
 /// The gRPC metadata in which a standby's follower names its epoch.
 pub const FOLLOWER_HEADER: &str = "drover-follower";
+/// The gRPC metadata that makes a call's changes to the catalog depend on the hold with this raw timestamp.
+pub const HOLD_HEADER: &str = "drover-hold";
 /// The highest configurable limit on key and value bytes in one request or response. The encoding overhead is smaller
 /// than this, so the message fits in [`MAX_MESSAGE_BYTES`].
 pub const MAX_PAYLOAD_BYTES: usize = MAX_MESSAGE_BYTES / 2;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_catalog::features::BASELINE;
+use drover_catalog::features::{BASELINE, HOLD_CONDITIONS};
 use drover_catalog::lineage::ClusterHistory;
 use drover_catalog::{CatalogCommand, RequestId, Version};
 use drover_coordinator::keyspace::Sender;
@@ -14,7 +14,9 @@ use drover_coordinator::op::catalog::Command;
 use drover_coordinator::{Answer, Coordinator, Hold};
 use drover_datadir::disk::{DiskState, DiskUse};
 use drover_types::{Error, KeyspaceId, NodeId, Reason, Timestamp};
-use drover_wire::Request;
+use drover_wire::{Request, catalog_refusal_to_error};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -29,6 +31,8 @@ tokio::task_local! {
     /// The epoch of the standby's follower whose call is running. Every catalog command of the call carries it, so that no
     /// service has to remember to.
     pub static FOLLOWER: u64;
+    /// The timestamp of the hold that the running call depends on. Every catalog command of the call carries it too.
+    pub static HOLD: Timestamp;
 }
 
 /// The dependencies and limits of a [`Front`].
@@ -255,8 +259,28 @@ impl Front {
         self.check_serving()?;
         let (kind, expected) = command.into().split();
         let follower = FOLLOWER.try_get().ok().filter(|_| kind.carries_follower());
-        let command = CatalogCommand { follower, ..CatalogCommand::new(id, actor, kind) };
+        let hold = match HOLD.try_get() {
+            Ok(at) => self.hold_to_log(at, deadline).await?,
+            Err(_) => None,
+        };
+        let command = CatalogCommand { follower, hold, ..CatalogCommand::new(id, actor, kind) };
         expected.check(self.parts.coordinator.send_catalog_command(&command, deadline).await?)
+    }
+
+    /// Returns the hold at `at` as the condition of a command. If the cluster version keeps that out of the log, this
+    /// checks the hold now instead. That stops a late client, but not a command that is delayed inside the cluster.
+    fn hold_to_log(&self, at: Timestamp, deadline: Instant) -> BoxFuture<'_, Result<Option<Timestamp>, Error>> {
+        async move {
+            let coordinator = &self.parts.coordinator;
+            if coordinator.cluster_version().check(HOLD_CONDITIONS, deadline).await? {
+                return Ok(Some(at));
+            }
+            let now = coordinator.next_timestamp(deadline).await?;
+            let (_, holds) = coordinator.read_holds(u32::MAX, deadline).await?;
+            let checked = drover_catalog::Hold::require(&holds, at, now.physical());
+            checked.map(|()| None).map_err(|refusal| catalog_refusal_to_error(&refusal))
+        }
+        .boxed()
     }
 
     /// Admits a request that finishes earlier work, unless the node is stopping. Ignores a full disk, because the

@@ -56,7 +56,7 @@ pub use auth::{
 pub use drover_coordinator::{Answer, op};
 pub use drover_wire::Request;
 pub use feeds::{FeedBatch, FeedBatches, FeedRequest};
-pub use front::{DISPUTED, FOLLOWER, Front, FrontParts, disk_full};
+pub use front::{DISPUTED, FOLLOWER, Front, FrontParts, HOLD, disk_full};
 pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};

@@ -4,12 +4,12 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drover_front::FOLLOWER;
 use drover_front::trace::{self, Command, NATIVE, RequestResult};
+use drover_front::{FOLLOWER, HOLD};
 use drover_kit::socket::{Outbound, grpc};
-use drover_types::{Error, Reason};
+use drover_types::{Error, Reason, Timestamp};
 use drover_wire::proto::v1::{GetRequest, PutRequest};
-use drover_wire::{FOLLOWER_HEADER, error_to_status, status_to_error};
+use drover_wire::{FOLLOWER_HEADER, HOLD_HEADER, error_to_status, status_to_error};
 use hyper::header::{HeaderName, USER_AGENT};
 use hyper::{HeaderMap, Request, Response};
 use tonic::Status;
@@ -23,6 +23,9 @@ use super::inbound::{Messages, RequestBody};
 use super::outbound;
 use crate::access::{admit, check_open, command_name};
 use crate::services::{Call, kv, lineage_check, unread};
+
+static FOLLOWER_NAME: HeaderName = HeaderName::from_static(FOLLOWER_HEADER);
+static HOLD_NAME: HeaderName = HeaderName::from_static(HOLD_HEADER);
 
 pub(super) async fn serve(
     connection: Arc<Connection>,
@@ -67,7 +70,7 @@ async fn route(
 ) -> Result<Response<Outbound>, Status> {
     let (mut head, body) = request.into_parts();
     let mut admitted = admit(slot, &head).await?;
-    let follower = follower_epoch(&head.headers)?;
+    let follower = positive_number(&head.headers, &FOLLOWER_NAME)?;
     if let Some(session) = &admitted.session {
         check_open(session, head.uri.path()).map_err(|error| error_to_status(&error))?;
     }
@@ -100,22 +103,28 @@ async fn route(
             _ => {}
         }
     }
+    let hold = positive_number(&head.headers, &HOLD_NAME)?.map(|raw| Timestamp::from_raw(raw.get()));
     let call = Call::new(admitted.session.clone());
     head.extensions.insert(Arc::clone(&call));
     let request = Request::from_parts(head, messages.into_body(Arc::clone(&call)));
-    let response = match follower {
-        Some(epoch) => Box::pin(FOLLOWER.scope(epoch.get(), generated(connection, request, timeout))).await,
-        None => generated(connection, request, timeout).await,
+    let response = match (follower.map(NonZeroU64::get), hold) {
+        (None, None) => generated(connection, request, timeout).await,
+        (Some(epoch), None) => Box::pin(FOLLOWER.scope(epoch, generated(connection, request, timeout))).await,
+        (None, Some(at)) => Box::pin(HOLD.scope(at, generated(connection, request, timeout))).await,
+        (Some(epoch), Some(at)) => {
+            Box::pin(FOLLOWER.scope(epoch, HOLD.scope(at, generated(connection, request, timeout)))).await
+        }
     };
     Ok(response.map(|body| outbound::charged(connection, admitted.until_revoked(body), call.response.lock().take())))
 }
 
-fn follower_epoch(headers: &HeaderMap) -> Result<Option<NonZeroU64>, Status> {
-    static NAME: HeaderName = HeaderName::from_static(FOLLOWER_HEADER);
-    let Some(value) = headers.get(&NAME) else { return Ok(None) };
-    let epoch = value.to_str().ok().and_then(|text| text.parse().ok());
-    let message = "the metadata drover-follower must be a positive number; nothing was changed";
-    epoch.map(Some).ok_or_else(|| error_to_status(&Error::definite(Reason::InvalidArgument, message)))
+fn positive_number(headers: &HeaderMap, name: &HeaderName) -> Result<Option<NonZeroU64>, Status> {
+    let Some(value) = headers.get(name) else { return Ok(None) };
+    let number = value.to_str().ok().and_then(|text| text.parse().ok());
+    number.map(Some).ok_or_else(|| {
+        let message = format!("the metadata {name} must be a positive number; nothing was changed");
+        error_to_status(&Error::definite(Reason::InvalidArgument, message))
+    })
 }
 
 /// Calls one of tonic's generated services, which read their `timeout` from the headers.

@@ -4,10 +4,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use drover_client::{
-    Change, ChangesCursor, ChangesQuery, Client, Error, GroupId, Interval, NodeId, Reason, ScanQuery, Timestamp,
+    Change, ChangesCursor, ChangesQuery, Client, Error, GroupId, Interval, KeyspaceOptions, NodeId, Reason, ScanQuery,
+    Timestamp,
 };
 use drover_testkit::Cluster;
-use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, http_get};
+use drover_testkit::cluster::{ClusterBuilder, TIMEOUT, build_with_version, http_get};
 use drover_testkit::wait::{eventually, wait_until};
 use futures::TryStreamExt;
 
@@ -189,4 +190,39 @@ async fn a_hold_binds_a_node_that_missed_it_and_survives_a_crash() {
     cluster.start_all(TIMEOUT).await.unwrap();
     assert_eq!(collect(&cluster, &client, "z", held).await, held);
     assert_eq!(client.get_at("k", held).await.unwrap().unwrap().value, "old");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_depends_on_a_hold_is_refused_once_that_is_replaced() {
+    let cluster = Cluster::builder().nodes(1).data_groups(1).start().await.unwrap();
+    assert_a_hold_fences(&connect(&cluster, OWN_VERSION).await.0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_hold_also_fences_at_cluster_version_0_8_and_through_a_node_that_forwards() {
+    let builds = tempfile::tempdir().unwrap();
+    let old = build_with_version("0.8", builds.path()).unwrap();
+    let cluster = Cluster::builder().data_groups(1).prepare().unwrap();
+    cluster.nodes().iter().for_each(|node| node.set_binary(Some(old.clone())));
+    cluster.start_all(TIMEOUT).await.unwrap();
+    let (client, _) = connect(&cluster, "0.8").await;
+    let released = assert_a_hold_fences(&client).await;
+    for node in cluster.node_ids() {
+        let late = cluster.client_of(node).await.unwrap().with_deadline(TIMEOUT).while_held(released).unwrap();
+        assert_eq!(late.create_group(&[], ACTOR).await.unwrap_err().reason, Reason::VersionMismatch);
+    }
+}
+
+/// Returns the timestamp of a hold that has ended.
+async fn assert_a_hold_fences(client: &Client) -> Timestamp {
+    let at = client.set_hold("claim", None, HOUR, ACTOR).await.unwrap().at;
+    let fenced = client.while_held(at).unwrap();
+    fenced.create_keyspace("app", KeyspaceOptions::default(), ACTOR).await.unwrap();
+    fenced.set_keyspace_quota("app", Some(1_000), ACTOR).await.unwrap();
+
+    client.set_hold("claim", None, HOUR, ACTOR).await.unwrap();
+    assert_eq!(fenced.set_keyspace_quota("app", None, ACTOR).await.unwrap_err().reason, Reason::VersionMismatch);
+    assert!(fenced.keyspace_status("app", false).await.unwrap().quota.is_some());
+    at
 }

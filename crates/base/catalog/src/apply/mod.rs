@@ -36,8 +36,8 @@ use drover_types::{NodeId, PhysicalMs};
 use crate::catalog::{Catalog, Contents};
 use crate::row::{AuditEvent, CatalogRow, Meta, RequestRecord};
 use crate::{
-    CatalogChange, CatalogCommand, CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, NodeEntry,
-    Planned, RouteMap, RowKey, Version, fingerprint,
+    CatalogChange, CatalogCommand, CatalogCommandKind as Kind, CatalogRefusal, CatalogReply, CompatOutcome, Hold,
+    NodeEntry, Planned, RouteMap, RowKey, Version, fingerprint,
 };
 
 /// Exclusive upper bound on ids chosen by a command, so that counters never overflow.
@@ -151,6 +151,9 @@ impl Catalog {
         contents.check_cluster_version(command.required_version())?;
         let evaluator = Evaluator { contents, actor: &command.actor, now, planned: None };
         evaluator.check_follower(command.follower, &command.kind)?;
+        if let Some(at) = command.hold {
+            Hold::require(contents.holds.by_name.values(), at, now)?;
+        }
         match evaluator.while_stopped(&command.kind)? {
             Some(decision) => Ok(decision),
             None => evaluator.evaluate(&command.kind),

@@ -103,6 +103,7 @@ pub fn creation(config: &Config, version: Option<Version>) -> Result<CatalogComm
         actor: "bootstrap".to_owned(),
         now: PhysicalMs::default(),
         follower: None,
+        hold: None,
         kind: match version {
             Some(version) => CatalogCommandKind::Found { bootstrap, version },
             None => CatalogCommandKind::Bootstrap(bootstrap),

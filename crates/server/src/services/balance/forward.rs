@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use drover_types::{Error, GroupId, Reason};
+use drover_front::{FOLLOWER, HOLD};
+use drover_types::{Error, GroupId, Reason, Timestamp};
 use drover_wire::proto::v1;
 use drover_wire::proto::v1::balance_client::BalanceClient;
+use drover_wire::{FOLLOWER_HEADER, HOLD_HEADER};
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
@@ -86,8 +88,16 @@ impl BalanceService {
             return local(message, deadline).await;
         }
         let view = self.nodes.view();
+        // The leader proposes the command, so it needs the caller's fences.
+        let epoch = FOLLOWER.try_get().ok();
+        let hold = HOLD.try_get().ok().map(Timestamp::raw);
         let forward = |channel, mut request: Request<Q>| {
             request.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+            for (name, number) in [(FOLLOWER_HEADER, epoch), (HOLD_HEADER, hold)] {
+                if let Some(number) = number {
+                    request.metadata_mut().insert(name, MetadataValue::from(number));
+                }
+            }
             remote(Leader::new(channel), request)
         };
         loop {

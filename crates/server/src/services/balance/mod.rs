@@ -217,8 +217,14 @@ fn check(catalog: &Catalog, request_id: RequestId, command: &PlacementCommand) -
         return Ok(false);
     }
     let kind = CatalogCommandKind::Placement(command.clone());
-    let command =
-        CatalogCommand { request_id, actor: actor(String::new()), now: catalog.clock(), follower: None, kind };
+    let command = CatalogCommand {
+        request_id,
+        actor: actor(String::new()),
+        now: catalog.clock(),
+        follower: None,
+        hold: None,
+        kind,
+    };
     let (reply, _) = catalog.dry_run(&command).map_err(|refusal| catalog_refusal_to_error(&refusal))?;
     Ok(reply != CatalogReply::Done { changed: false })
 }

@@ -23,6 +23,7 @@ fn command(n: u8, kind: CatalogCommandKind) -> Command {
         actor: "test".to_owned(),
         now,
         follower: None,
+        hold: None,
         kind,
     }))
 }
@@ -81,7 +82,7 @@ fn the_catalog_recovers_from_its_flushed_rows() {
 fn an_audit_command_keeps_its_bytes_needs_version_0_6_and_applies_once() {
     let request_id = RequestId(*b"0123456789abcdef");
     let now = PhysicalMs::new(1).unwrap();
-    let command = |kind| CatalogCommand { request_id, actor: "u".into(), now, follower: None, kind };
+    let command = |kind| CatalogCommand { request_id, actor: "u".into(), now, follower: None, hold: None, kind };
     let audit =
         command(CatalogCommandKind::Audit(Audit { action: "a".into(), subject: "s".into(), details: "d".into() }));
     let golden =
@@ -108,7 +109,9 @@ fn the_events_of_clients_displace_only_each_other_and_leave_the_revision() {
     let mut run = |n: u8, kind: CatalogCommandKind| {
         let request_id = RequestId([n; 16]);
         let now = PhysicalMs::new(1).unwrap();
-        catalog.apply(&CatalogCommand { request_id, actor: "u".into(), now, follower: None, kind }).unwrap();
+        catalog
+            .apply(&CatalogCommand { request_id, actor: "u".into(), now, follower: None, hold: None, kind })
+            .unwrap();
         assert_eq!(Catalog::from_rows(catalog.rows()).unwrap(), catalog);
         (catalog.revision(), Vec::from_iter(catalog.audit().map(|event| event.seq)))
     };

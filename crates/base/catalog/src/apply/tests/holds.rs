@@ -214,3 +214,40 @@ fn a_partial_backup_advances_only_a_label_of_its_own_keys() {
     }
     assert_eq!(Kind::Hold(of(whole, 1)).required_version(), Some(Version::new(0, 8)));
 }
+
+/// Hazard H61.
+#[test]
+fn a_command_that_depends_on_a_hold_is_refused_once_that_has_ended() {
+    let set_policy = |world: &mut World, adopt: bool| {
+        let command = world.command(Kind::Keyspace(crate::keyspace::KeyspaceCommand::SetPolicy { adopt }));
+        CatalogCommand { hold: Some(second(20)), ..command }
+    };
+    for end in [release("a"), set("a", 21, 10)] {
+        let mut world = World::stable();
+        world.hold(20, set("a", 20, 10)).unwrap();
+        let timely = set_policy(&mut world, true);
+        let reply = world.apply(&timely).unwrap();
+
+        world.hold(21, end).unwrap();
+        let late = set_policy(&mut world, false);
+        assert_eq!(world.apply(&late), Err(CatalogRefusal::HoldEnded { at: second(20) }));
+        assert_eq!(world.apply(&timely), Ok(reply), "a retry gets the first reply");
+    }
+}
+
+#[test]
+fn a_hold_that_has_expired_satisfies_no_command_although_it_is_still_stored() {
+    let mut world = World::stable();
+    world.hold(20, set("a", 20, 10)).unwrap();
+    world.now = 30_000;
+    let late = CatalogCommand { hold: Some(second(20)), ..world.command(Kind::ReadCompat) };
+    assert_eq!(world.apply(&late), Err(CatalogRefusal::HoldEnded { at: second(20) }));
+}
+
+#[test]
+fn a_command_depends_on_a_hold_only_from_cluster_version_0_9() {
+    let command = CatalogCommand { hold: Some(second(20)), ..unsent(Kind::ReadCompat) };
+    let refusal = World::at_version(Version::new(0, 8)).catalog.check_loggable(&command);
+    assert_matches!(refusal, Err(CatalogRefusal::ClusterVersionTooLow { .. }));
+    assert_eq!(World::at_version(Version::new(0, 9)).catalog.check_loggable(&command), Ok(()));
+}

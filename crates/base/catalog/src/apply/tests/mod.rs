@@ -105,7 +105,7 @@ impl World {
         self.requests += 1;
         let now = PhysicalMs::new(self.now).unwrap();
         let request_id = RequestId(self.requests.to_be_bytes());
-        CatalogCommand { request_id, actor: "admin".to_owned(), now, follower: None, kind }
+        CatalogCommand { request_id, actor: "admin".to_owned(), now, follower: None, hold: None, kind }
     }
 
     pub(crate) fn run(&mut self, kind: Kind) -> Result<CatalogReply, CatalogRefusal> {

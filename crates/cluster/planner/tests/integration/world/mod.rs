@@ -169,7 +169,7 @@ impl World {
         self.requests += 1;
         let request_id = RequestId(self.requests.to_be_bytes());
         let now = self.catalog.clock().saturating_add_ms(after_ms);
-        let command = CatalogCommand { request_id, actor: actor.to_owned(), now, follower: None, kind };
+        let command = CatalogCommand { request_id, actor: actor.to_owned(), now, follower: None, hold: None, kind };
         self.catalog.apply(&command).unwrap_or_else(|refusal| panic!("{command:?}: {refusal}"));
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use drover_catalog::{
     Audit, Bootstrap, BootstrapNode, CatalogCommand, CatalogCommandKind, Heartbeat, Planned, RegisterNode, RequestId,
 };
-use drover_types::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId};
+use drover_types::{CatalogVersion, GroupId, NodeId, ReplicaId, RouteId, StoreId, Timestamp};
 use drover_wire::proto::storage::v1 as pb;
 use drover_wire::{decode_lineage_command, encode_lineage_command};
 use pb::catalog_command::Kind;
@@ -26,6 +26,7 @@ pub fn encode(command: &CatalogCommand) -> pb::CatalogCommand {
         actor: command.actor.clone(),
         now_ms: command.now.unix_ms(),
         follower_epoch: command.follower,
+        hold_at: command.hold.map(Timestamp::raw),
         kind: Some(encode_kind(&command.kind)),
     }
 }
@@ -40,6 +41,7 @@ pub fn decode(message: pb::CatalogCommand) -> Result<CatalogCommand, String> {
         actor: message.actor,
         now: time(message.now_ms)?,
         follower: message.follower_epoch,
+        hold: message.hold_at.map(Timestamp::from_raw),
         kind: decode_kind(message.kind.ok_or_else(missing("the kind of a catalog command"))?)?,
     })
 }
@@ -435,5 +437,14 @@ mod tests {
                 let _ = decode(message);
             }
         }
+    }
+
+    #[test]
+    fn the_hold_that_a_command_depends_on_keeps_its_number() {
+        let plain = CatalogCommand::new(RequestId([7; 16]), "a".to_owned(), CatalogCommandKind::Freeze);
+        let conditional = CatalogCommand { hold: Some(Timestamp::from_raw(9)), ..plain };
+        let message = encode(&conditional);
+        assert!(message.encode_to_vec().windows(3).any(|field| field == b"\xf0\x05\x09"));
+        assert_eq!(decode(message), Ok(conditional));
     }
 }

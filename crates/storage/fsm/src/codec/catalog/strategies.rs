@@ -333,6 +333,7 @@ pub(super) fn any_command() -> impl Strategy<Value = CatalogCommand> {
         actor,
         now,
         follower: None,
+        hold: None,
         kind,
     })
 }
