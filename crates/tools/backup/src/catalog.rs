@@ -62,6 +62,8 @@ pub struct Catalog {
     /// The deleted backups, of which only the retirement is still recorded.
     pub(crate) tombstones: BTreeSet<Id>,
     pub(crate) damage: Vec<Damage>,
+    /// The size of the files of each unfinished backup. Only `Repository::catalog_with_progress` reads it.
+    pub(crate) stored_bytes: BTreeMap<Id, u64>,
 }
 
 impl Catalog {
@@ -80,9 +82,7 @@ impl Catalog {
                     catalog.advance(&id, State::Complete);
                     catalog.backups.entry(id).and_modify(|backup| backup.summary = Some(summary));
                 }
-                Fact::RestoreProgress { id, rows } => {
-                    catalog.restores.entry(id).and_modify(|restore| restore.rows = restore.rows.max(rows));
-                }
+                Fact::RestoreProgress { id, rows } => catalog.raise_rows(id, rows),
                 Fact::RestoreComplete(id) => catalog.advance(&id, State::Complete),
                 Fact::Retired(id) if catalog.state(&id).is_none() => drop(catalog.tombstones.insert(id)),
                 Fact::Retired(id) => catalog.advance(&id, State::Retired),
@@ -117,6 +117,16 @@ impl Catalog {
         }
         let chain = self.chain(id).unwrap_or_default();
         self.damage.iter().filter(|damage| chain.iter().any(|backup| damage.is_in(&backup.job.id))).collect()
+    }
+
+    /// How much an unfinished backup has stored, if the catalog was read with the progress of its jobs.
+    pub fn stored_bytes(&self, id: &Id) -> Option<u64> {
+        self.stored_bytes.get(id).copied()
+    }
+
+    /// Notes that a restore has written at least `rows`.
+    pub(crate) fn raise_rows(&mut self, id: Id, rows: u64) {
+        self.restores.entry(id).and_modify(|restore| restore.rows = restore.rows.max(rows));
     }
 
     pub(crate) fn advance(&mut self, id: &Id, to: State) {

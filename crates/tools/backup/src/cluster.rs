@@ -109,6 +109,8 @@ pub trait Cluster: Send + Sync {
     /// Raises a hold, replaces its lease, and returns whether it exists.
     async fn raise_hold(&self, name: &str, to: Timestamp, lease: Duration) -> Result<bool>;
     async fn release_hold(&self, name: &str) -> Result<()>;
+    /// The same cluster, in `default`. It refuses every change other than a row unless a hold has the timestamp `at`.
+    fn while_held(&self, at: Timestamp) -> Result<Arc<dyn Cluster>>;
     /// Pages of rows, by ascending key and then descending timestamp.
     fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>>>;
     /// The first rows of `read`: at least `bytes` and a few rows, unless there are no more or they are sparse changes.
@@ -131,6 +133,12 @@ pub trait Cluster: Send + Sync {
     async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<()>;
     /// Takes a step in the restore of a served keyspace.
     async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()>;
+    /// The quotas in bytes, by the keyspace's name.
+    async fn quotas(&self) -> Result<BTreeMap<String, u64>>;
+    /// Sets or removes a quota.
+    async fn set_quota(&self, keyspace: &str, bytes: Option<u64>) -> Result<()>;
+    /// Sets how much history a served keyspace keeps.
+    async fn set_history(&self, keyspace: &str, history: Duration) -> Result<()>;
     /// The cluster version, or `None` if it is not known.
     async fn version(&self) -> Result<Option<Version>>;
     /// One row for each key, without a value if the key is absent.
@@ -337,6 +345,10 @@ impl Cluster for Connection {
         retry!(self.client.release_hold(name, &self.actor)).map(drop)
     }
 
+    fn while_held(&self, at: Timestamp) -> Result<Arc<dyn Cluster>> {
+        Ok(Arc::new(Self { client: self.client.while_held(at)?, actor: self.actor.clone() }))
+    }
+
     fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>>> {
         self.pages(read, PAGE_BYTES)
     }
@@ -454,6 +466,19 @@ impl Cluster for Connection {
 
     async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<()> {
         retry!(self.try_change_served(keyspace, change))
+    }
+
+    async fn quotas(&self) -> Result<BTreeMap<String, u64>> {
+        let keyspaces = retry!(self.client.keyspaces(false))?.keyspaces;
+        Ok(keyspaces.into_iter().filter_map(|one| Some((one.name, one.quota?.bytes))).collect())
+    }
+
+    async fn set_quota(&self, keyspace: &str, bytes: Option<u64>) -> Result<()> {
+        retry!(self.client.set_keyspace_quota(keyspace, bytes, &self.actor)).map(drop)
+    }
+
+    async fn set_history(&self, keyspace: &str, history: Duration) -> Result<()> {
+        retry!(self.client.set_keyspace_history(keyspace, history, &self.actor)).map(drop)
     }
 
     async fn version(&self) -> Result<Option<Version>> {

@@ -9,7 +9,7 @@ use drover_wire::proto::v1::FeedName;
 use crate::cluster::retry;
 use crate::format::limits::Limits;
 use crate::plan::pieces::Piece;
-use crate::{Connection, Error, Result, Settings};
+use crate::{Cluster, Connection, Error, Result, Settings};
 
 impl Connection {
     pub(crate) async fn limits(&self) -> Result<Limits> {
@@ -40,43 +40,47 @@ impl Connection {
         }
         Ok(())
     }
-
-    /// Removes the quotas of the keyspaces whose names `is_lifted` selects.
-    pub(crate) async fn lift_quotas(&self, is_lifted: impl Fn(&str) -> bool) -> Result<()> {
-        for name in self.limits().await?.quotas.keys().filter(|name| is_lifted(name)) {
-            retry!(self.client.set_keyspace_quota(name, None, &self.actor))?;
-        }
-        Ok(())
-    }
-
-    /// Runs after the rows are written, because they may exceed their quota. Returns warnings about what was left out.
-    /// `filled` has the named keyspaces that got rows, and whether each is served.
-    pub(crate) async fn set_limits(&self, settings: &Settings, filled: &BTreeMap<String, bool>) -> Result<Vec<String>> {
-        let Some(Limits { quotas, without_history, .. }) = recorded(settings)? else {
-            let warning = "a backup from before release 0.6 has no quotas; set any again with `drover keyspace quota`";
-            return Ok(Vec::from_iter((!filled.is_empty()).then(|| warning.to_owned())));
-        };
-        for name in &without_history {
-            // This cannot be undone, so it spares a keyspace that the restore has not filled.
-            if filled.get(name) == Some(&true) {
-                retry!(self.client.set_keyspace_history(name, Duration::ZERO, &self.actor))?;
-            }
-        }
-        let mut warnings = Vec::new();
-        for (name, bytes) in quotas {
-            let Err(error) = retry!(self.client.set_keyspace_quota(&name, Some(bytes), &self.actor)) else { continue };
-            if error.reason != Reason::FailedPrecondition || error.is_denial() {
-                return Err(error.into());
-            }
-            // The cluster lacks the keyspace.
-            let why = error.message.split(';').next().unwrap_or_default();
-            warnings.push(format!("the quota of keyspace {name}, {bytes} bytes, was not restored: {why}"));
-        }
-        Ok(warnings)
-    }
 }
 
-/// The keyspaces of `pieces` whose quotas [`Connection::set_limits`] will replace, so that they need not refuse rows.
+/// Removes the quotas of the keyspaces whose names `is_lifted` selects.
+pub(crate) async fn lift_quotas(cluster: &dyn Cluster, is_lifted: impl Fn(&str) -> bool) -> Result<()> {
+    for name in cluster.quotas().await?.keys().filter(|name| is_lifted(name)) {
+        cluster.set_quota(name, None).await?;
+    }
+    Ok(())
+}
+
+/// Runs after the rows are written, because they may exceed their quota. Returns warnings about what was left out.
+/// `filled` has the named keyspaces that got rows, and whether each is served.
+pub(crate) async fn set_limits(
+    cluster: &dyn Cluster,
+    settings: &Settings,
+    filled: &BTreeMap<String, bool>,
+) -> Result<Vec<String>> {
+    let Some(Limits { quotas, without_history, .. }) = recorded(settings)? else {
+        let warning = "a backup from before release 0.6 has no quotas; set any again with `drover keyspace quota`";
+        return Ok(Vec::from_iter((!filled.is_empty()).then(|| warning.to_owned())));
+    };
+    for name in &without_history {
+        // This cannot be undone, so it spares a keyspace that the restore has not filled.
+        if filled.get(name) == Some(&true) {
+            cluster.set_history(name, Duration::ZERO).await?;
+        }
+    }
+    let mut warnings = Vec::new();
+    for (name, bytes) in quotas {
+        let Err(error) = cluster.set_quota(&name, Some(bytes)).await else { continue };
+        if error.reason != Reason::FailedPrecondition || error.is_denial() {
+            return Err(error.into());
+        }
+        // The cluster lacks the keyspace.
+        let why = error.message.split(';').next().unwrap_or_default();
+        warnings.push(format!("the quota of keyspace {name}, {bytes} bytes, was not restored: {why}"));
+    }
+    Ok(warnings)
+}
+
+/// The keyspaces of `pieces` whose quotas [`set_limits`] will replace, so that they need not refuse rows.
 pub(crate) fn replaced_quotas(settings: &Settings, pieces: &[Piece]) -> Result<BTreeSet<String>> {
     let wanted = recorded(settings)?.unwrap_or_default().quotas;
     Ok(pieces.iter().filter_map(|piece| piece.to_keyspace.clone()).filter(|name| wanted.contains_key(name)).collect())

@@ -21,7 +21,7 @@ use crate::format::fact::Fact;
 use crate::format::note::Note;
 use crate::format::shared::{Milestone, SliceId, SliceResult};
 use crate::location::modes;
-use crate::{Catalog, Damage, Error, Id, Identities, Location, Result, State};
+use crate::{Catalog, Damage, Error, Id, Identities, Location, Result, State, Tally};
 
 const NAMESPACE: &str = "catalog";
 const FACTS: Set<Fact> = Set::new("facts");
@@ -48,11 +48,12 @@ pub enum Access {
     Repair,
 }
 
-/// What the workers of a shared restore have finished.
+/// What the runners of a restore have finished.
 #[derive(Debug, Default)]
 pub(crate) struct Milestones {
     pub is_prepared: bool,
     pub slices: BTreeMap<SliceId, SliceResult>,
+    pub is_counted: bool,
 }
 
 /// An open repository. Clones share it.
@@ -162,6 +163,23 @@ impl Repository {
         Ok(catalog)
     }
 
+    /// Like [`Repository::catalog`], with the progress of the unfinished jobs. That costs a listing for each such backup.
+    pub async fn catalog_with_progress(&self) -> Result<Catalog> {
+        let mut catalog = self.catalog().await?;
+        let restores: Vec<Id> = catalog.open_restores().map(|restore| restore.job.id.clone()).collect();
+        for id in restores {
+            let slices = self.milestones(&id, false).await?.slices;
+            catalog.raise_rows(id, slices.values().map(|result| Tally::of_counts(&result.outcomes).written()).sum());
+        }
+        let backups: Vec<Id> =
+            catalog.backups().filter(|one| one.state == State::Unfinished).map(|one| one.job.id.clone()).collect();
+        for id in backups {
+            let bytes: u64 = self.files(&id).await?.values().sum();
+            catalog.stored_bytes.insert(id, bytes);
+        }
+        Ok(catalog)
+    }
+
     pub(crate) async fn facts(&self) -> Result<Vec<Fact>> {
         FACTS.members(&self.flush().await?).map_err(|error| self.failed("decode", UNDECODABLE, &error))
     }
@@ -194,6 +212,7 @@ impl Repository {
             match milestone {
                 Milestone::Prepared(_) => found.is_prepared = true,
                 Milestone::Slice { slice, result, .. } => drop(found.slices.insert(slice, result)),
+                Milestone::Counted(_) => found.is_counted = true,
             }
         }
         Ok(found)

@@ -37,7 +37,8 @@ pub async fn run(global: &Global, command: Command, output: &mut Output) -> anyh
     match command {
         Command::Create(args) => create(global, args, output).await?,
         Command::List(repository) => {
-            let catalog = repository.open_and_warn(Access::Read).await?.catalog().await.map_err(classify)?;
+            let repository = repository.open_and_warn(Access::Read).await?;
+            let catalog = repository.catalog_with_progress().await.map_err(classify)?;
             report::list(global, &catalog, output)?;
         }
         Command::Show(BackupArgs { repository, id }) => {
@@ -223,7 +224,7 @@ pub async fn restore(global: &Global, args: RestoreArgs, output: &mut Output) ->
             warn_of_omissions(&catalog, &options, &restored)?;
             report::restored(global, &restored, args.dry_run, output)?;
         }
-        SharedRestore::CompletedElsewhere(id) => report::restored_elsewhere(global, &id, output)?,
+        SharedRestore::CompletedElsewhere { id, rows } => report::restored_elsewhere(global, &id, rows, output)?,
     }
     Ok(Exit::Done)
 }

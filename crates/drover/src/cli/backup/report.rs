@@ -62,6 +62,7 @@ fn backup_json(global: &Global, catalog: &Catalog, backup: &Backup) -> Value {
         "parts": summary.map(|summary| summary.parts),
         "rows": summary.map(|summary| summary.rows),
         "bytes": summary.map(|summary| summary.bytes),
+        "bytes_so_far": catalog.stored_bytes(&job.id),
         "settings": summary.map(|summary| summary.settings),
         "tokens": job.tokens,
         "recipients": job.recipients,
@@ -91,13 +92,14 @@ fn restore_json(global: &Global, job: &RestoreJob, state: State, rows: u64) -> V
 fn backup_table(global: &Global, catalog: &Catalog, backups: &[&Backup], output: &mut Output) -> io::Result<()> {
     let row = |backup: &&Backup| {
         let Backup { job, summary, .. } = backup;
+        let so_far = catalog.stored_bytes(&job.id).map(|bytes| format!("{} so far", ByteSize(bytes)));
         vec![
             job.id.to_string(),
             kind(backup).to_owned() + if job.recipients.is_empty() { "" } else { ",encrypted" },
             state_text(catalog, backup).to_owned(),
             time_of(job.at),
             summary.map(|summary| summary.rows.to_string()).unwrap_or_default(),
-            summary.map(|summary| ByteSize(summary.bytes).to_string()).unwrap_or_default(),
+            summary.map(|summary| ByteSize(summary.bytes).to_string()).or(so_far).unwrap_or_default(),
             job.cluster.chars().take(8).collect(),
             keys_text(global, job.keyspace.as_deref(), shown(&job.range, job.hides_range())),
         ]
@@ -237,12 +239,15 @@ pub fn restored(
     Ok(())
 }
 
-/// The result of a worker that did not take the last step of a shared restore itself.
-pub fn restored_elsewhere(global: &Global, id: &Id, output: &mut Output) -> io::Result<()> {
+/// The result of a worker that restored `rows`, but did not take the last step of a shared restore itself.
+pub fn restored_elsewhere(global: &Global, id: &Id, rows: u64, output: &mut Output) -> io::Result<()> {
     if global.json {
-        return output.json(&json!({ "id": id, "state": State::Complete.name() }));
+        return output.json(&json!({ "id": id, "state": State::Complete.name(), "worker_rows": rows }));
     }
-    output.line(&format!("restore {id} is complete; another worker or an earlier run finished it"))
+    output.line(&match rows {
+        0 => format!("restore {id} is complete; other workers or an earlier run restored all rows"),
+        _ => format!("restore {id} is complete; this worker restored {rows} rows, and another took the last step"),
+    })
 }
 
 pub fn verified(global: &Global, verified: &Verified, output: &mut Output) -> io::Result<()> {

@@ -45,7 +45,7 @@ impl SharedJob {
     }
 }
 
-/// The entries of the catalog's third set: the finished work of shared restores.
+/// The entries of the catalog's third set: the finished work of restores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Milestone {
@@ -54,12 +54,16 @@ pub enum Milestone {
     Prepared(Id),
     #[serde(rename = "slice.1")]
     Slice { id: Id, slice: SliceId, result: SliceResult },
+    /// A runner has counted the rows, and may have begun to attach keyspaces and set quotas. No runner undoes that any
+    /// more. A restore that is not shared records this too.
+    #[serde(rename = "counted.1")]
+    Counted(Id),
 }
 
 impl Milestone {
     pub fn restore(&self) -> &Id {
         match self {
-            Self::Prepared(id) | Self::Slice { id, .. } => id,
+            Self::Prepared(id) | Self::Slice { id, .. } | Self::Counted(id) => id,
         }
     }
 }
@@ -112,7 +116,8 @@ mod tests {
         assert_eq!(SharedJob::decode(&file).unwrap().encode(), file);
         let milestones = concat!(
             r#"[{"prepared.1":"r"},{"slice.1":{"id":"r","slice":{"piece":0,"number":1,"of":2},"result":{"outcomes":"#,
-            r#"{"created":3,"expired":1},"count":{"rows":4,"expiring":1,"first_expiry":"9.0"}}}}]"#
+            r#"{"created":3,"expired":1},"count":{"rows":4,"expiring":1,"first_expiry":"9.0"}}}},"#,
+            r#"{"counted.1":"r"}]"#
         );
         let decoded: Vec<Milestone> = serde_json::from_str(milestones).unwrap();
         assert_eq!(serde_json::to_string(&decoded).unwrap(), milestones);

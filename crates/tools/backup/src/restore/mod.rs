@@ -6,6 +6,7 @@
 
 mod budget;
 mod check;
+mod claim;
 mod in_place;
 mod lanes;
 pub(crate) mod mirror;
@@ -14,6 +15,7 @@ mod read;
 mod served;
 mod shared;
 pub(crate) mod source;
+mod targets;
 mod write;
 
 use std::collections::BTreeSet;
@@ -31,11 +33,8 @@ use crate::error::refuse;
 use crate::format::fact::Fact;
 use crate::format::note::{InPlace, Note};
 use crate::limits::replaced_quotas;
-use crate::plan::descent::{self, Record};
 use crate::plan::pieces::{Piece, Pieces};
 use crate::plan::restore as plan;
-use crate::plan::staging::{REUSED_IDS_WARNING, misnumbered};
-use crate::settings::write_settings;
 use crate::{
     Backup, Damage, Error, Id, Keyspace, Keyspaces, Outcome, RestoreJob, Result, Row, Runner, Settings, Tally,
 };
@@ -166,9 +165,15 @@ impl Runner {
             self.give_up(&work.job.id).await?;
         }
         checked?;
-        let open = self.open_targets(&mut work, options.resume).await?;
-        self.prepare_targets(&mut work, &open, true).await?;
-        let tally = self.write_rows(&work.job, work.sources_of(&open)).await?;
+        let mut open = self.open_targets(&work, options.resume).await?;
+        self.place_targets(&mut work, &open).await?;
+        let tally = loop {
+            let written = self.write_rows(&work.job, work.sources_of(&open)).await;
+            match written {
+                Ok(tally) => break tally,
+                Err(error) => open = self.still_open(&work, &open, error).await?,
+            }
+        };
         self.finish_restore(work, &open, tally).await
     }
 
@@ -179,89 +184,6 @@ impl Runner {
         let replaced_quotas =
             settings.as_ref().map(|settings| replaced_quotas(settings, &pieces)).transpose()?.unwrap_or_default();
         Ok(Work { job, keyspaces, pieces, sources, settings, replaced_quotas, warnings })
-    }
-
-    /// Sets up the keyspaces, and detaches the served ones. Returns the indexes of the pieces that take rows, which
-    /// excludes the served keyspaces that an earlier run has completed.
-    async fn open_targets(&self, work: &mut Work, is_resumed: bool) -> Result<Vec<usize>> {
-        for keyspace in &work.keyspaces {
-            self.check_open(&work.job.id).await?;
-            self.cluster.set_up_keyspace(keyspace).await?;
-        }
-        let mut open = Vec::new();
-        for (index, piece) in work.pieces.iter().enumerate() {
-            if let Some(served) = &piece.served {
-                self.check_open(&work.job.id).await?;
-                if !self.begin_served(&work.job, served, is_resumed).await? {
-                    let name = &served.target.name;
-                    work.warnings
-                        .push(format!("an earlier restore has already opened keyspace {name}, so it stays as it is"));
-                    continue;
-                }
-            }
-            open.push(index);
-        }
-        Ok(open)
-    }
-
-    /// Spreads the `open` pieces over groups if `may_place`, and lifts the quotas that the settings will replace.
-    async fn prepare_targets(&self, work: &mut Work, open: &[usize], may_place: bool) -> Result<()> {
-        if may_place && work.job.in_place.is_none() {
-            let warning = self.place(&work.job.id, &work.sources_of(open)).await?;
-            work.warnings.extend(warning);
-        }
-        if let Some(connection) = self.cluster.connection().filter(|_| work.settings.is_some()) {
-            self.check_open(&work.job.id).await?;
-            connection.lift_quotas(|name| work.replaced_quotas.contains(name)).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs the steps after the last row: records the descent, attaches the served keyspaces among the `open` pieces,
-    /// restores the settings, and records the end.
-    async fn finish_restore(&self, work: Work, open: &[usize], tally: Tally) -> Result<Restored> {
-        let Work { job, pieces, settings, mut warnings, .. } = work;
-        self.check_open(&job.id).await?;
-        warnings.extend(self.record_descent(&job, &pieces).await?);
-        // Attach before restoring the settings, which may revoke the caller's right to attach.
-        for index in open {
-            if let Some(served) = &pieces[*index].served {
-                self.end_served(&job, served).await?;
-            }
-        }
-        if let Some((connection, settings)) = self.cluster.connection().zip(settings.as_ref()) {
-            let filled = pieces.iter().filter_map(|piece| Some((piece.to_keyspace.clone()?, piece.served.is_some())));
-            warnings.extend(connection.set_limits(settings, &filled.collect()).await?);
-        }
-        if let Some(settings) = settings {
-            warnings.extend(write_settings(&*self.cluster, job.tokens, &settings).await?);
-        }
-        self.report(Fact::RestoreComplete(job.id.clone())).await?;
-        self.set_resumable(None);
-        Ok(Restored::new(job, pieces, tally, warnings))
-    }
-
-    /// Refuses the source's timestamps from now on. Only after the last row does the cluster descend from it. Returns
-    /// a warning if it replaces the source, but has keyspaces from before cluster version 0.9 that reuse the source's ids.
-    async fn record_descent(&self, job: &RestoreJob, pieces: &[Piece]) -> Result<Option<String>> {
-        let Some(connection) = self.cluster.connection() else { return Ok(None) };
-        let own = self.cluster.history().await?;
-        let found = self.cluster.keyspaces().await?;
-        let catalog = self.repository.catalog().await?;
-        let Record { ancestors, ranges } =
-            descent::of_restore(&own, &found, &catalog.backup(&job.backup)?.job, job, pieces)?;
-        if !ancestors.is_empty() {
-            let manifest = self.repository.manifest(catalog.backup(&job.backup)?).await?;
-            if let Some(settings) = manifest.read_settings(&self.repository.identities)? {
-                connection.inherit_feeds(&settings).await?;
-            }
-        }
-        if !ranges.is_empty() {
-            connection.record_descent(&ancestors, &ranges).await?;
-        }
-        let reuses_ids =
-            !ancestors.is_empty() && !misnumbered(&found.named, &catalog.backup(&job.backup)?.job).is_empty();
-        Ok(reuses_ids.then(|| REUSED_IDS_WARNING.to_owned()))
     }
 
     /// Hides the job's keys in an encrypted repository.
@@ -405,7 +327,8 @@ impl Runner {
         if self.repository.is_read_only { Ok(()) } else { self.repository.record(&[fact]).await }
     }
 
-    /// The fence against late runners: fails if the job has ended, or another worker has finished this runner's slice.
+    /// Fails if the job has ended, or another worker has finished this runner's slice. It fences a late runner only if
+    /// it follows the snapshot or the claim that the runner's next change depends on.
     async fn check_open(&self, id: &Id) -> Result<()> {
         if self.repository.is_read_only || !guards::on(Guard::RestoreFenced) {
             return Ok(());

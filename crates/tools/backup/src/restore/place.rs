@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use drover_catalog::{BalanceMode, PolicySetting};
 use drover_client::{GroupId, GroupInfo, Interval, JobAction, JobFilter, JobId, MoveRequest, MoveWhat, Reason};
+use futures::FutureExt;
 use tokio::time::Instant;
 
+use super::claim::Claim;
 use super::source::Source;
 use crate::cluster::{is_temporary, retry};
 use crate::plan::locate::{bounded, route_key, route_keys};
@@ -34,26 +36,59 @@ impl Runner {
     /// Returns a warning if the cluster did not allow all of the placement.
     pub(crate) async fn place(&self, id: &Id, sources: &[Source]) -> Result<Option<String>> {
         let Some(connection) = self.cluster.connection() else { return Ok(None) };
-        let mut placer = Placer { runner: self, connection, id, started: Vec::new() };
-        let error = match placer.run(sources).await {
+        let due = self.group_bytes_if_due(connection, sources).await;
+        let placed = match due {
+            Ok(Some(group_bytes)) => {
+                let steps = |runner: Runner| async move { runner.spread(id, sources, group_bytes).await }.boxed();
+                self.with_claim(id, Claim::Placement, steps).await
+            }
+            other => other.map(drop),
+        };
+        let error = match placed {
             Err(Error::Cluster(error)) => error,
             other => return other.map(|()| None),
         };
-        for job in placer.started {
-            // A job that has handed its range over refuses. One that this misses is an ordinary move.
-            let abandoned = connection.client.change_job(job, JobAction::Abandon, &connection.actor).await;
-            if abandoned.is_err_and(|error| is_temporary(&error)) {
-                break;
-            }
-        }
         let why = if error.is_permission_denied() { "that needs the operator role" } else { &error.message };
         Ok(Some(format!("all rows are restored, but the target could not first be spread over the nodes: {why}")))
+    }
+
+    /// The policy's `group_bytes`, if placement is automatic, and the target is large enough and still empty.
+    async fn group_bytes_if_due(&self, connection: &Connection, sources: &[Source]) -> Result<Option<u64>> {
+        let policy = retry!(connection.client.balance_policy())?;
+        let is_automatic = policy.mode == BalanceMode::Full.to_string() && !policy.paused;
+        let bytes = sources.iter().flat_map(|source| &source.samples).map(|sample| sample.bytes).sum();
+        let limit = policy.settings.iter().find(|setting| setting.name == PolicySetting::GroupBytes.name());
+        let Some(limit) = limit.filter(|limit| is_automatic && most_groups(bytes, limit.number) > 1) else {
+            return Ok(None);
+        };
+        for Source { piece, .. } in sources {
+            if self.first_row(piece.to_keyspace.as_deref(), &piece.target).await?.is_some() {
+                return Ok(None);
+            }
+        }
+        Ok(Some(limit.number))
+    }
+
+    /// Creates the groups and moves the ranges. Abandons its moves if the cluster refuses or fails a call.
+    async fn spread(&self, id: &Id, sources: &[Source], group_bytes: u64) -> Result<()> {
+        let connection = self.cluster.connection().expect("a claim keeps the connection");
+        let mut placer = Placer { runner: self, connection, id, started: Vec::new() };
+        let placed = placer.run(sources, group_bytes).await;
+        if matches!(placed, Err(Error::Cluster(_))) {
+            for job in placer.started {
+                // A job that has handed its range over refuses. One that this misses is an ordinary move.
+                let abandoned = connection.client.change_job(job, JobAction::Abandon, &connection.actor).await;
+                if abandoned.is_err_and(|error| is_temporary(&error)) {
+                    break;
+                }
+            }
+        }
+        placed
     }
 }
 
 impl Placer<'_> {
-    async fn run(&mut self, sources: &[Source]) -> Result<()> {
-        let Some(group_bytes) = self.group_bytes_if_due(sources).await? else { return Ok(()) };
+    async fn run(&mut self, sources: &[Source], group_bytes: u64) -> Result<()> {
         let Connection { client, actor } = self.connection;
         let keyspaces = retry!(client.keyspaces(false))?.keyspaces;
         let mut target = Vec::new();
@@ -85,23 +120,6 @@ impl Placer<'_> {
             self.move_ranges(&placement.assign(groups)).await?;
         }
         Ok(created?)
-    }
-
-    /// The policy's `group_bytes`, if placement is automatic, and the target is large enough and still empty.
-    async fn group_bytes_if_due(&self, sources: &[Source]) -> Result<Option<u64>> {
-        let policy = retry!(self.connection.client.balance_policy())?;
-        let is_automatic = policy.mode == BalanceMode::Full.to_string() && !policy.paused;
-        let bytes = sources.iter().flat_map(|source| &source.samples).map(|sample| sample.bytes).sum();
-        let limit = policy.settings.iter().find(|setting| setting.name == PolicySetting::GroupBytes.name());
-        let Some(limit) = limit.filter(|limit| is_automatic && most_groups(bytes, limit.number) > 1) else {
-            return Ok(None);
-        };
-        for Source { piece, .. } in sources {
-            if self.runner.first_row(piece.to_keyspace.as_deref(), &piece.target).await?.is_some() {
-                return Ok(None);
-            }
-        }
-        Ok(Some(limit.number))
     }
 
     async fn wait_created(&self, groups: &[GroupId]) -> Result<()> {

@@ -23,7 +23,14 @@ type RowTest<'a> = dyn Fn(&Row) -> bool + Sync + 'a;
 
 impl Runner {
     /// Leaves the keyspace detached and marked as importing. Returns false if an earlier run has already completed it.
-    pub(super) async fn begin_served(&self, job: &RestoreJob, piece: &ServedPiece, is_resumed: bool) -> Result<bool> {
+    /// `is_counted` says whether some run has counted the job's rows.
+    pub(super) async fn begin_served(
+        &self,
+        job: &RestoreJob,
+        piece: &ServedPiece,
+        is_resumed: bool,
+        is_counted: bool,
+    ) -> Result<bool> {
         let target = &piece.target;
         let name = &piece.target.name;
         // Ids sort by time. A read-only repository does not record when the job began.
@@ -43,9 +50,9 @@ impl Runner {
         if let Some(found) = found.filter(|found| !found.importing) {
             let must_stay = |row: &Row| piece.rules.is_data(&row.key) || is_own_mark(row);
             let is_restored = found.revisions.is_some_and(|new| piece.is_restored(new) && is_since_job(new.origin));
-            // A worker never clears a keyspace that another has opened, even one without a client's data. Its slices
-            // are recorded, so no worker would write its other rows again.
-            if is_restored && self.share.is_some() {
+            // Never clear a keyspace that another run has opened, even one without a client's data. That run may be
+            // about to end the job, and no worker would write a recorded slice again.
+            if is_restored && is_counted {
                 return Ok(false);
             }
             if self.leftovers(name, self.cluster.now().await?, &must_stay).await?.is_none() {
@@ -53,7 +60,7 @@ impl Runner {
             }
             self.cluster.change_served(target, ServedChange::Detach).await?;
             // A client may have written just before the detach.
-            if !self.clear(name, &must_stay, is_resumed).await? {
+            if !self.clear(&job.id, name, &must_stay, is_resumed).await? {
                 if found.attached {
                     self.cluster.change_served(target, ServedChange::Attach).await?;
                 }
@@ -75,10 +82,11 @@ impl Runner {
     }
 
     /// Empties a detached keyspace. Returns false, and deletes nothing, if one of its rows must stay.
-    async fn clear(&self, name: &str, must_stay: &RowTest<'_>, is_resumed: bool) -> Result<bool> {
+    async fn clear(&self, id: &Id, name: &str, must_stay: &RowTest<'_>, is_resumed: bool) -> Result<bool> {
         // Take the snapshot first. It then has no row that another run of this job has restored, and a late deletion
         // conflicts with such a row.
         let at = self.cluster.now().await?;
+        self.check_open(id).await?;
         if self.served(name).await?.is_some_and(|found| found.importing) {
             // Another run has started an import meanwhile. It can belong to this job only if this run is a resume.
             return if is_resumed { Ok(true) } else { not_empty(name) };

@@ -42,7 +42,11 @@ pub enum SharedRestore {
     /// This worker completed it. The result covers the rows of all workers, but has no examples of keys.
     Completed(Box<Restored>),
     /// Another worker, or an earlier run, completed this restore.
-    CompletedElsewhere(Id),
+    CompletedElsewhere {
+        id: Id,
+        /// The rows that this run of the worker restored. Another worker may have restored some of them too.
+        rows: u64,
+    },
 }
 
 impl Runner {
@@ -63,7 +67,7 @@ impl Runner {
             return Err(share.name_in_use(&id));
         }
         match self.repository.catalog().await?.state(&id) {
-            Some(State::Complete) => return Ok(SharedRestore::CompletedElsewhere(id)),
+            Some(State::Complete) => return Ok(self.completed_elsewhere(id, 0).await),
             Some(State::Retired) => refuse!("restore {id} was abandoned; choose a new name for --share to start again"),
             _ => {}
         }
@@ -76,10 +80,17 @@ impl Runner {
         };
         // The end of the job stops this worker with an error, as may the settings that another worker has restored.
         if self.repository.catalog().await.is_ok_and(|catalog| catalog.state(&id) == Some(State::Complete)) {
-            self.set_resumable(None);
-            return Ok(SharedRestore::CompletedElsewhere(id));
+            let rows = self.progress.status().rows;
+            return Ok(self.completed_elsewhere(id, rows).await);
         }
         Err(error)
+    }
+
+    async fn completed_elsewhere(&self, id: Id, rows: u64) -> SharedRestore {
+        self.set_resumable(None);
+        // The worker that recorded the end may have died before it could do this.
+        self.end_claims(&id).await;
+        SharedRestore::CompletedElsewhere { id, rows }
     }
 
     async fn share_of(&self, worker: Worker, options: &RestoreOptions) -> Result<Share> {
@@ -133,9 +144,11 @@ impl Runner {
         while !self.repository.milestones(&id, true).await?.is_prepared {
             self.check_open(&id).await?;
             if !wait.tick().await {
-                let open = self.open_targets(&mut work, true).await?;
+                let open = self.open_targets(&work, true).await?;
                 // Two placements at once would create too many groups.
-                self.prepare_targets(&mut work, &open, worker.index == 0).await?;
+                if worker.index == 0 {
+                    self.place_targets(&mut work, &open).await?;
+                }
                 self.repository.record_milestone(Milestone::Prepared(id.clone())).await?;
                 break;
             }
@@ -151,8 +164,14 @@ impl Runner {
             // Another worker has opened a served keyspace, so it is about to complete the job, unless it has died.
             self.wait_for_end(&id, self.takeover_delay).await?;
         }
-        let open = self.open_targets(&mut work, true).await?;
-        let tally = self.count_slices(&work, &open, &slices).await?;
+        let mut open = self.open_targets(&work, true).await?;
+        let tally = loop {
+            let counted = self.count_slices(&work, &open, &slices).await;
+            match counted {
+                Ok(tally) => break tally,
+                Err(error) => open = self.still_open(&work, &open, error).await?,
+            }
+        };
         self.finish_restore(work, &open, tally).await
     }
 
@@ -207,17 +226,19 @@ impl Runner {
         Ok(self.repository.milestones(id, fresh).await?.slices.contains_key(&slice))
     }
 
-    /// Checks that the `open` pieces have the rows that the workers recorded, and adds up the records.
+    /// Checks that the `open` pieces have the rows that the workers recorded, and adds up the records of all pieces.
     async fn count_slices(&self, work: &Work, open: &[usize], slices: &[Slice]) -> Result<Tally> {
         let id = &work.job.id;
         let recorded = self.repository.milestones(id, true).await?.slices;
         let mut tally = Tally::default();
+        for result in slices.iter().filter_map(|slice| recorded.get(&slice.id)) {
+            tally.merge(Tally::of_counts(&result.outcomes));
+        }
         let mut counts = Vec::new();
         for slice in slices.iter().filter(|slice| open.contains(&slice.id.piece)) {
             let Some(result) = recorded.get(&slice.id) else {
                 refuse!("a served keyspace was dropped or attached during restore {id}, so it lacks rows");
             };
-            tally.merge(Tally::of_counts(&result.outcomes));
             if work.job.in_place.is_none() {
                 counts.push(self.count_slice(work, slice, result));
             }

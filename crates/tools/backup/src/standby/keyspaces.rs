@@ -89,7 +89,7 @@ impl Connection {
             }
             if old.is_some_and(|old| old.history_ms != served.history_ms) {
                 let history = Duration::from_millis(served.history_ms);
-                retry!(self.client.set_keyspace_history(&keyspace.name, history, &self.actor))?;
+                self.set_history(&keyspace.name, history).await?;
             }
         }
         Ok(())

@@ -14,6 +14,7 @@ use prost::Message;
 use super::claim::Claim;
 use crate::cluster::retry;
 use crate::error::refuse;
+use crate::limits::set_limits;
 use crate::plan::staging::{REUSED_IDS_WARNING, Staged, misnumbered};
 use crate::plan::standby::Position;
 use crate::{BackupJob, Cluster, Connection, Keyspace, Result, Settings};
@@ -124,7 +125,7 @@ impl Connection {
         self.drop_keyspaces(&old).await?;
         self.change_keyspaces(backup, staged).await?;
         let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
-        self.set_limits(settings, &filled).await?;
+        set_limits(self, settings, &filled).await?;
         retry!(self.client.import_access(&settings.access))?;
         Ok(())
     }

@@ -8,6 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::retry;
 use crate::format::limits::Limits;
+use crate::limits::{lift_quotas, set_limits};
 use crate::plan::standby::Imported;
 use crate::settings::write_settings;
 use crate::{BackupJob, Connection, Error, Result, Settings};
@@ -69,9 +70,9 @@ impl Update {
             unless_gone(retry!(client.delete_user(user)))?;
         }
         let quotas = Limits::read(&settings.access).map_err(malformed)?.unwrap_or_default().quotas;
-        connection.lift_quotas(|name| !quotas.contains_key(name)).await?;
+        lift_quotas(connection, |name| !quotas.contains_key(name)).await?;
         let filled = backup.keyspaces.iter().map(|one| (one.name.clone(), one.served.is_some())).collect();
-        let mut warnings = connection.set_limits(&settings, &filled).await?;
+        let mut warnings = set_limits(connection, &settings, &filled).await?;
         connection.inherit_feeds(&settings).await?;
         let written = write_settings(connection, backup.tokens, &settings).await;
         warnings.extend(written.map_err(|error| explain_limit(error, backup))?);

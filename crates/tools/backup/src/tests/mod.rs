@@ -2,6 +2,7 @@
 
 mod aws;
 mod by_hand;
+mod claims;
 mod create;
 mod damage;
 mod encryption;

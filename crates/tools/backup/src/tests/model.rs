@@ -42,6 +42,12 @@ pub struct Data {
     pub safe_point: Timestamp,
     pub settings: Settings,
     pub keyspaces: Keyspaces,
+    pub quotas: BTreeMap<String, u64>,
+    /// How many calls have changed keyspaces, quotas or settings, even to the same values.
+    pub changes: usize,
+    pub refuses_settings: bool,
+    /// Stops the next process that sets the settings, before its following call.
+    pub stops_after_settings: bool,
     pub version: Option<Version>,
     /// How many commits apply but lose their response.
     pub lost_responses: usize,
@@ -90,6 +96,8 @@ pub struct Model {
     steps: Arc<Steps>,
     /// Empty in `default`.
     prefix: Bytes,
+    /// The timestamp of the hold that its changes depend on.
+    hold: Option<Timestamp>,
 }
 
 impl Model {
@@ -125,6 +133,21 @@ impl Model {
     async fn call<T>(&self, call: impl FnOnce(&mut Data) -> T) -> Result<T, Error> {
         self.steps.step().await;
         Ok(call(&mut self.data()))
+    }
+
+    fn check_hold(&self) -> Result<(), Error> {
+        match self.hold.is_none_or(|at| self.data().holds.values().any(|held| *held == at)) {
+            true => Ok(()),
+            false => Err(Error::definite(Reason::VersionMismatch, "the hold has ended")),
+        }
+    }
+
+    /// Takes the step of a call that changes keyspaces, quotas or settings.
+    async fn begin_change(&self) -> Result<(), Error> {
+        self.steps.step().await;
+        self.check_hold()?;
+        self.data().changes += 1;
+        Ok(())
     }
 
     pub fn write(&self, key: &str, value: Option<&str>, expire_ms: Option<u64>) -> Timestamp {
@@ -235,7 +258,14 @@ impl Cluster for Model {
     }
 
     async fn release_hold(&self, name: &str) -> Result<(), Error> {
-        self.call(|data| data.holds.remove(name)).await.map(drop)
+        self.steps.step().await;
+        self.check_hold()?;
+        self.data().holds.remove(name);
+        Ok(())
+    }
+
+    fn while_held(&self, at: Timestamp) -> Result<Arc<dyn Cluster>, Error> {
+        Ok(Arc::new(Self { hold: Some(at), ..self.clone() }))
     }
 
     fn read(&self, read: Read) -> BoxStream<'static, Result<Vec<Row>, Error>> {
@@ -305,7 +335,36 @@ impl Cluster for Model {
     }
 
     async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>, Error> {
-        self.call(|data| data.settings = settings.clone()).await.map(|()| Vec::new())
+        self.begin_change().await?;
+        let mut data = self.data();
+        if data.refuses_settings {
+            return Err(Error::definite(Reason::FailedPrecondition, "refused"));
+        }
+        if std::mem::take(&mut data.stops_after_settings) {
+            *self.steps.left.lock() = Some(0);
+        }
+        data.settings = settings.clone();
+        Ok(Vec::new())
+    }
+
+    async fn quotas(&self) -> Result<BTreeMap<String, u64>, Error> {
+        self.call(|data| data.quotas.clone()).await
+    }
+
+    async fn set_quota(&self, keyspace: &str, bytes: Option<u64>) -> Result<(), Error> {
+        self.begin_change().await?;
+        let mut data = self.data();
+        data.quotas.remove(keyspace);
+        data.quotas.extend(bytes.map(|bytes| (keyspace.to_owned(), bytes)));
+        Ok(())
+    }
+
+    async fn set_history(&self, keyspace: &str, history: Duration) -> Result<(), Error> {
+        self.begin_change().await?;
+        let mut data = self.data();
+        let found = data.keyspaces.named.iter_mut().find(|one| one.name == keyspace);
+        found.unwrap().served.as_mut().unwrap().history_ms = history.as_millis() as u64;
+        Ok(())
     }
 
     async fn keyspaces(&self) -> Result<Keyspaces, Error> {
@@ -321,7 +380,7 @@ impl Cluster for Model {
     }
 
     async fn set_up_keyspace(&self, keyspace: &Keyspace) -> Result<(), Error> {
-        self.steps.step().await;
+        self.begin_change().await?;
         let mut data = self.data();
         data.tick();
         let old = data.keyspaces.get(&keyspace.name);
@@ -333,7 +392,7 @@ impl Cluster for Model {
     }
 
     async fn change_served(&self, keyspace: &Keyspace, change: ServedChange) -> Result<(), Error> {
-        self.steps.step().await;
+        self.begin_change().await?;
         let mut data = self.data();
         let origin = data.tick();
         let id = data.now_ms as u32;

@@ -13,26 +13,26 @@ fn etcd() -> Keyspace {
     keyspace_of("etcd")
 }
 
-fn served(cluster: &Model) -> Served {
+pub(super) fn served(cluster: &Model) -> Served {
     cluster.data().keyspaces.get("etcd").unwrap().served.clone().unwrap()
 }
 
 /// Creates the keyspace, or starts its revisions again.
-async fn serve(cluster: &Model, last_revision: i64) {
+pub(super) async fn serve(cluster: &Model, last_revision: i64) {
     for change in [ServedChange::BeginImport, ServedChange::EndImport { last_revision }] {
         cluster.change_served(&etcd(), change).await.unwrap();
     }
 }
 
 /// Writes a key as the port does.
-fn put(cluster: &Model, key: &'static str) -> Timestamp {
+pub(super) fn put(cluster: &Model, key: &'static str) -> Timestamp {
     let old = keys(cluster).into_iter().find(|kv| kv.key == key).unwrap_or_default();
     let new = KeyValue { mod_revision: 0, version: old.version + 1, lease: 9, ..old };
     cluster.named("etcd").put(key.into(), Envelope::of(&new).encode())
 }
 
 /// What the port's clients see.
-fn keys(cluster: &Model) -> Vec<KeyValue> {
+pub(super) fn keys(cluster: &Model) -> Vec<KeyValue> {
     let revisions = served(cluster).revisions.unwrap();
     let rows = cluster.named("etcd").versions().into_iter().filter(|row| user_key(&row.key).is_some());
     let decode = |row: Row| {

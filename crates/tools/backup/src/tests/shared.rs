@@ -23,16 +23,16 @@ async fn backed_up() -> World {
     world
 }
 
-fn fork(world: &World) -> World {
+pub(super) fn fork(world: &World) -> World {
     World { source: world.source.clone(), store: Arc::new(world.store.fork()) }
 }
 
-fn worker(index: u32) -> Worker {
+pub(super) fn worker(index: u32) -> Worker {
     Worker::new("job".parse().unwrap(), index, WORKERS).unwrap()
 }
 
 /// Cuts tiny units, and never waits for another worker.
-fn eager(mut runner: Runner) -> Runner {
+pub(super) fn eager(mut runner: Runner) -> Runner {
     runner.span_bytes = 64;
     runner.takeover_delay = Duration::ZERO;
     runner
@@ -177,7 +177,7 @@ async fn restore_workers_that_stop_anywhere_write_nothing_after_the_end() {
             worker.wake().await.unwrap();
         }
         let late = restore(world.runner(&target).await, 0).await.unwrap();
-        std::assert_matches!(late, SharedRestore::CompletedElsewhere(_));
+        std::assert_matches!(late, SharedRestore::CompletedElsewhere { rows: 0, .. });
         assert_eq!(target.rows(), [], "seed {seed}");
     }
 }
@@ -233,5 +233,45 @@ async fn workers_restore_in_place_under_one_hold_and_keep_later_writes() {
         stopped.wake().await.unwrap();
         assert!(listed(&target).starts_with("k00=after k01="), "step {step}");
         assert!(target.data().holds.is_empty(), "step {step}");
+    }
+}
+
+#[tokio::test]
+async fn the_progress_of_a_restore_has_the_recorded_slices_and_a_late_worker_reports_its_rows() {
+    let base = backed_up().await;
+    for step in (0..).step_by(4) {
+        let world = fork(&base);
+        let target = Model::starting_at(LATER_MS);
+        let mut stopped = world.until(step, &target, async |runner| restore(runner, 0).await).await;
+        assert!(!stopped.has_ended);
+        let catalog = world.repository().await.catalog_with_progress().await.unwrap();
+        let listed = catalog.open_restores().next().map_or(0, |restore| restore.rows);
+        if listed == 0 {
+            continue;
+        }
+        assert!(listed <= target.rows().len() as u64);
+
+        restore(world.runner(&target).await, 1).await.unwrap();
+        let late = stopped.wake().await.unwrap();
+        std::assert_matches!(late, SharedRestore::CompletedElsewhere { rows, .. } if rows >= listed);
+        break;
+    }
+}
+
+#[tokio::test]
+async fn the_progress_of_a_backup_is_the_size_of_its_files_until_it_is_complete() {
+    for step in (0..).step_by(4) {
+        let world = world();
+        let mut stopped = world.until(step, &world.source, async |runner| back_up(runner, 0).await).await;
+        let repository = world.repository().await;
+        let bytes: u64 = repository.list("data").await.unwrap().values().sum();
+        if bytes == 0 {
+            continue;
+        }
+        let catalog = repository.catalog_with_progress().await.unwrap();
+        let job = stopped.wake().await.unwrap();
+        assert_eq!(catalog.stored_bytes(&job.id), Some(bytes));
+        assert_eq!(repository.catalog_with_progress().await.unwrap().stored_bytes(&job.id), None);
+        break;
     }
 }
