@@ -24,6 +24,7 @@ const FSM: (&str, &[&str]) = (
         "drover-mvcc",
         "drover-rafttypes",
         "drover-seams",
+        "drover-sort",
         "drover-types",
         "drover-wire",
         "futures",

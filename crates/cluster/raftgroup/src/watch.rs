@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use drover_fsm::watch::{LEASE_SWEEPS, WalkResult, WatchIndex};
 use drover_fsm::{FsmHandle, SpanOutcome, Walk};
-use drover_mvcc::ScratchSpace;
 use drover_seams::blocking;
+use drover_sort::ScratchSpace;
 use drover_types::watch::{SpanPage, SpanRead, Topic, WatchOp};
 use drover_types::{Error, NodeId, ReadReply, ReadSet, Reason, Timestamp};
 use tokio::sync::Semaphore;

@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use drover_mvcc::{PositionSort, ScratchDir};
+use drover_sort::{PositionSort, ScratchDir};
 use drover_types::Timestamp;
 use drover_types::watch::{Position, SpanRead};
 

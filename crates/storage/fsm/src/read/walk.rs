@@ -9,7 +9,8 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::{CommitRange, ScratchDir, StoreSnapshot};
+use drover_mvcc::{CommitRange, StoreSnapshot};
+use drover_sort::ScratchDir;
 use drover_types::watch::{Position, SpanRead};
 use drover_types::{CatalogVersion, Interval, Timestamp};
 

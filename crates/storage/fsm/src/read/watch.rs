@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drover_guards::{self as guards, Guard};
-use drover_mvcc::{ScratchDir, ScratchSpace};
+use drover_sort::{ScratchDir, ScratchSpace};
 use drover_types::watch::{Event, Position, SpanPage, SpanRead};
 use drover_types::{Error, LogicalKey, NodeId, Reason, Timestamp};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use drover_mvcc::SortedPositions;
+use drover_sort::SortedPositions;
 use drover_types::watch::{Position, SpanRead};
 
 use super::spans::{LEASE_SWEEPS, Segment};

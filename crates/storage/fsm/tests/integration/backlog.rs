@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drover_fsm::watch::{LEASE_SWEEPS, SPILLED_SWEEPS};
 use drover_fsm::{Command, FsmHandle, ReadError, SpanOutcome};
-use drover_mvcc::ScratchSpace;
+use drover_sort::ScratchSpace;
 use drover_types::watch::SpanRead;
 use drover_types::{ChangesQuery, Timestamp};
 use openraft::storage::RaftStateMachine;
@@ -114,7 +114,7 @@ async fn the_rows_that_walks_visit_grow_linearly_with_the_backlog() {
     let small = visits_per_event(600, u64::MAX).await;
     let large = visits_per_event(6_000, u64::MAX).await;
     assert!(small >= 1.0 && large <= 1.5 * small, "{small} and {large}");
-    // The positions take 96 kB, and twice that while they are merged.
+    // The positions take 82 kB, and twice that while they are merged.
     let short_of_space = visits_per_event(6_000, 150_000).await;
     assert!(short_of_space > large && short_of_space < 8.0 * large, "{short_of_space}");
     let without_disk = visits_per_event(600, 0).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drover_fsm::watch::LEASE_SWEEPS;
 use drover_fsm::{Command, FsmHandle, ReadError, SpanOutcome};
-use drover_mvcc::ScratchSpace;
+use drover_sort::ScratchSpace;
 use drover_types::watch::{Position, SpanRead, Topic};
 use drover_types::{ChangesQuery, NodeId, Reason};
 use futures::FutureExt;

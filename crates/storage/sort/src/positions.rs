@@ -1,28 +1,31 @@
-//! The merge sort, and its result.
+//! A sort of the positions of versions, and its result.
+//!
+//! A position is stored as a key without a value: the commit timestamp (8), and then the position's key.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+use drover_types::Timestamp;
 use drover_types::watch::Position;
 
-use super::file::{RunCursor, RunFile};
-use super::space::ScratchDir;
+use crate::file::{BLOCK_BYTES, RunFile, Settings};
+use crate::merge::Pass;
+use crate::space::ScratchDir;
 
 /// The runs that are merged into one. Each holds a block in memory, 5 MiB in all.
 const FAN_IN: usize = 64;
-/// Limits a sort to three passes, and its list of runs to 4 MiB.
+/// Limits a sort to three passes, and its list of runs to 6 MiB.
 const MAX_RUNS: usize = FAN_IN.pow(3);
-/// The positions that one call of [`PositionSort::merge`] reads.
-const STEP_POSITIONS: usize = 20_000;
+const SETTINGS: Settings =
+    Settings { is_seekable: true, syncs: true, drops_duplicates: true, merge_bytes: FAN_IN * BLOCK_BYTES };
 
 /// Sorts positions and removes duplicates. While it merges, it takes twice the space of its result.
 ///
 /// Its methods block. They fail with [`ErrorKind::StorageFull`] at a limit, and the sort is unusable after any error.
 #[derive(Debug)]
 pub struct PositionSort {
-    dir: ScratchDir,
     input: RunFile,
     pass: Option<Pass>,
 }
@@ -30,73 +33,31 @@ pub struct PositionSort {
 impl PositionSort {
     /// Starts an empty sort.
     pub fn new(dir: &ScratchDir) -> io::Result<Self> {
-        Ok(Self { dir: dir.clone(), input: RunFile::create(dir)?, pass: None })
+        Ok(Self { input: RunFile::create(dir, SETTINGS)?, pass: None })
     }
 
     /// Writes `positions` as one run. All calls must precede the first [`PositionSort::merge`].
     pub fn add(&mut self, positions: &BTreeSet<Position>) -> io::Result<()> {
         assert!(self.pass.is_none(), "the merge has begun");
-        if self.input.runs().len() == MAX_RUNS {
+        let runs = self.input.runs().len();
+        if runs == MAX_RUNS {
             return Err(io::Error::new(ErrorKind::StorageFull, "the sort has too many runs"));
         }
-        positions.iter().try_for_each(|position| self.input.push(position))?;
-        self.input.end_run()
+        positions.iter().try_for_each(|position| self.input.push(&encode(position), &[]))?;
+        self.input.end_run(runs as u32)
     }
 
     /// Does one short step of the merge. Breaks with the result after the last one.
     pub fn merge(mut self) -> io::Result<ControlFlow<SortedPositions, Self>> {
-        if self.input.runs().len() <= 1 {
-            return Ok(ControlFlow::Break(SortedPositions { file: self.input }));
-        }
-        let mut pass = self.pass.take().map_or_else(|| Pass::new(&self.dir), Ok)?;
-        if pass.step(&self.input)? {
-            self.input = pass.output;
-        } else {
-            self.pass = Some(pass);
-        }
-        Ok(ControlFlow::Continue(self))
-    }
-}
-
-/// Merges each group of [`FAN_IN`] runs into one run of a new file.
-#[derive(Debug)]
-struct Pass {
-    output: RunFile,
-    /// One for each run of the current group.
-    cursors: Vec<RunCursor>,
-    /// The next position of each cursor that has one, with the cursor's index.
-    heads: BinaryHeap<Reverse<(Position, usize)>>,
-}
-
-impl Pass {
-    fn new(dir: &ScratchDir) -> io::Result<Self> {
-        Ok(Self { output: RunFile::create(dir)?, cursors: Vec::new(), heads: BinaryHeap::new() })
-    }
-
-    /// Returns whether the pass is complete.
-    fn step(&mut self, input: &RunFile) -> io::Result<bool> {
-        for _ in 0..STEP_POSITIONS {
-            if let Some(Reverse((position, cursor))) = self.heads.pop() {
-                self.advance(cursor, input)?;
-                // Of equal positions, only the last one is written.
-                if self.heads.peek().is_none_or(|Reverse((next, _))| *next != position) {
-                    self.output.push(&position)?;
-                }
-                continue;
+        let pass = match self.pass.take() {
+            Some(pass) => pass,
+            None if self.input.runs().len() <= 1 => {
+                return Ok(ControlFlow::Break(SortedPositions { file: self.input }));
             }
-            self.output.end_run()?;
-            let Some(group) = input.runs().chunks(FAN_IN).nth(self.output.runs().len()) else { return Ok(true) };
-            self.cursors = group.iter().cloned().map(RunCursor::new).collect();
-            (0..group.len()).try_for_each(|cursor| self.advance(cursor, input))?;
-        }
-        Ok(false)
-    }
-
-    fn advance(&mut self, cursor: usize, input: &RunFile) -> io::Result<()> {
-        if let Some(position) = self.cursors[cursor].read(input)? {
-            self.heads.push(Reverse((position, cursor)));
-        }
-        Ok(())
+            None => Pass::new(&self.input)?,
+        };
+        self.pass = pass.step(&mut self.input)?;
+        Ok(ControlFlow::Continue(self))
     }
 }
 
@@ -118,11 +79,19 @@ impl SortedPositions {
         take: impl FnOnce(&mut dyn Iterator<Item = Position>) -> T,
     ) -> io::Result<T> {
         let run = self.file.runs().first().cloned().unwrap_or_default();
-        let mut cursor = self.file.seek(&run, from)?;
+        let from = encode(from);
+        let mut cursor = self.file.seek(&run, &from)?;
+        let mut next = || -> io::Result<Option<Position>> {
+            while cursor.advance(&self.file)? {
+                if cursor.key() >= from.as_slice() {
+                    return Ok(Some(decode(cursor.key())));
+                }
+            }
+            Ok(None)
+        };
         let mut result = Ok(());
-        let read = || cursor.read(&self.file).map_err(|error| result = Err(error)).ok().flatten();
-        let positions = std::iter::from_fn(read).fuse().skip_while(|position| position < from);
-        let taken = take(&mut positions.map(|position| position.detached()));
+        let read = || next().map_err(|error| result = Err(error)).ok().flatten();
+        let taken = take(&mut std::iter::from_fn(read).fuse());
         result.map(|()| taken)
     }
 
@@ -132,14 +101,22 @@ impl SortedPositions {
     }
 }
 
+/// The bytes have the same order as the positions.
+fn encode(position: &Position) -> Vec<u8> {
+    [&position.ts.raw().to_be_bytes()[..], &position.key[..]].concat()
+}
+
+fn decode(stored: &[u8]) -> Position {
+    let (ts, key) = stored.split_first_chunk().expect("the file has only positions");
+    Position { ts: Timestamp::from_raw(u64::from_be_bytes(*ts)), key: Bytes::copy_from_slice(key) }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::FileExt;
 
-    use drover_types::Timestamp;
-
     use super::*;
-    use crate::scratch::ScratchSpace;
+    use crate::ScratchSpace;
 
     fn scratch_dir(root: &tempfile::TempDir, limit_bytes: u64) -> ScratchDir {
         ScratchDir { space: ScratchSpace::new(limit_bytes), path: root.path().to_owned() }
