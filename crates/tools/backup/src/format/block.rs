@@ -110,17 +110,28 @@ impl Block {
     pub fn decode(&self, stored: &[u8], identities: &Identities) -> Result<Vec<Row>, String> {
         check(stored, self.checksum)?;
         match self.encrypted {
-            true => identities.decrypt(stored).and_then(|frame| self.decompress(&frame)).map_err(undecryptable),
-            false => self.decompress(stored),
+            true => identities.decrypt(stored).and_then(|frame| self.decode_frame(&frame)).map_err(undecryptable),
+            false => self.decode_frame(stored),
         }
     }
 
-    fn decompress(&self, frame: &[u8]) -> Result<Vec<Row>, String> {
+    fn decompress(&self, frame: &[u8]) -> Result<Vec<u8>, String> {
         let limit = u64::from(self.raw_bytes).min(MAX_RAW_BYTES) + 1;
-        let mut raw = Vec::with_capacity(limit.min(PREALLOCATED_BYTES) as usize);
+        let capacity = limit.min(PREALLOCATED_BYTES) as usize;
+        // One call writes each byte once, while a stream copies it from its window. A stream is still needed for a larger
+        // block, and says what is wrong with a damaged one.
+        if let Ok(raw) = zstd::bulk::decompress(frame, capacity) {
+            return Ok(raw);
+        }
+        let mut raw = Vec::with_capacity(capacity);
         zstd::Decoder::with_buffer(frame)
             .and_then(|decoder| decoder.take(limit).read_to_end(&mut raw))
             .map_err(|error| format!("a block cannot be decompressed: {error}"))?;
+        Ok(raw)
+    }
+
+    fn decode_frame(&self, frame: &[u8]) -> Result<Vec<Row>, String> {
+        let raw = self.decompress(frame)?;
         let raw_bytes = raw.len();
         let mut raw = Bytes::from(raw);
         let mut rows = Vec::new();
