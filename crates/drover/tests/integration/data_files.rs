@@ -93,3 +93,43 @@ fn repeated_keys_are_reported_in_every_format() {
         assert_eq!(sh(server, "drover scan").1, "a\t3\nb\t2\n");
     }
 }
+
+#[test]
+fn a_large_unsorted_file_has_the_results_and_messages_of_a_pipe() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("rows.csv");
+    let file = path.display();
+    let row = |row: usize| format!("k{},{}\n", row * 37 % 140, format!("{row:04}").repeat(16_000));
+    let text = (0..150).map(row).collect::<String>() + "bad\nk0,drover-lock/1 x\n";
+    let server = Memory::start();
+
+    std::fs::write(&path, format!("{text}open,\"\n")).unwrap();
+    let (code, _, err) = sh(server, &format!("drover load {file}"));
+    assert!(code == 5 && err.starts_with("error: nothing was written: line 153: a quote"), "{err}");
+    assert_eq!(sh(server, "drover kv count").1, "0\n");
+
+    std::fs::write(&path, text).unwrap();
+    let sorted = sh(server, &format!("drover load {file}"));
+    assert_eq!(sorted.1, "150 of 152 rows written, 1 malformed, 1 skipped (lock)\n", "{}", sorted.2);
+    assert_eq!(sorted, sh(Memory::start(), &format!("cat {file} | drover load - --format csv")));
+    let verified = sh(server, &format!("drover load {file} --verify"));
+    assert_eq!(verified.1, "140 keys compared: 0 missing, 0 different; 1 malformed lines\n");
+}
+
+#[test]
+#[ignore = "deep tier"]
+fn a_file_that_exceeds_the_memory_loads_with_and_without_a_temporary_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("rows.tsv");
+    let file = path.display();
+    let row = |row: usize| format!("k{row:02}\t{}\n", format!("{row:04}").repeat(250_000));
+    std::fs::write(&path, (0..72).rev().map(row).collect::<String>()).unwrap();
+    for (directory, warns) in [(".", false), ("missing", true)] {
+        let server = Memory::start();
+        let (code, out, err) = sh(server, &format!("export TMPDIR={directory}; drover load {file} && ls -A"));
+        assert_eq!((code, &*out), (0, "72 of 72 rows written, 0 malformed\n"), "{err}");
+        assert_eq!(err.contains("cannot sort the file in \"missing\""), warns, "{err}");
+        assert_eq!(err.is_empty(), !warns, "{err}");
+        assert_eq!(sh(server, &format!("drover load {file} --verify")).0, 0);
+    }
+}

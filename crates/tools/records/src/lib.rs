@@ -11,6 +11,8 @@
 //! | [`Item::Malformed`] | one row cannot be read, and the start of the next is certain |
 //! | [`Error`] | the problem also puts other rows in doubt, so reading stops |
 //!
+//! `sort` puts the rows of a large input in key order, and `batch` cuts them into requests.
+//!
 //! # Invariants
 //!
 //! - Every dump reads back unchanged, whatever its keys and values. No detection rule may match one, so a TSV dump
@@ -30,18 +32,23 @@ mod item;
 mod json;
 mod layout;
 mod names;
+mod repeats;
+mod sort;
 pub mod spreadsheet;
 mod table;
 
 use std::io::Read;
 
-pub use batch::chunks;
+pub use batch::{Put, chunks, chunks_within, last_rows};
 use bytes::Bytes;
+use data_encoding::HEXLOWER_PERMISSIVE;
 pub use encoding_rs::Encoding;
 use input::Input;
 use item::Items;
 pub use item::{Error, Item, Problem, Row};
 pub use layout::{Column, Format, Layout};
+pub use repeats::Repeats;
+pub use sort::{RowSort, Rows, SortedBatch, SortedRows, SortedStart};
 pub use table::resembles_comment;
 
 /// The rows of a file and their problems, in order. Ends after the first error.
@@ -101,7 +108,11 @@ impl Iterator for Reader {
 /// # Errors
 /// If the text has other characters or an odd length.
 pub fn parse_hex(text: &str) -> Result<Bytes, String> {
-    hex::decode(text).map(Bytes::from).map_err(|_| "not pairs of hexadecimal digits".to_owned())
+    decode_hex(text.as_bytes())
+}
+
+fn decode_hex(digits: &[u8]) -> Result<Bytes, String> {
+    HEXLOWER_PERMISSIVE.decode(digits).map(Bytes::from).map_err(|_| "not pairs of hexadecimal digits".to_owned())
 }
 
 #[cfg(test)]

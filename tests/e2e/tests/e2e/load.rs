@@ -102,6 +102,44 @@ async fn a_load_neither_breaks_nor_revives_a_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_large_unsorted_file_keeps_expiries_and_locks_and_a_refusal_names_its_line() {
+    let cluster = Cluster::builder().nodes(1).data_groups(2).start().await.unwrap();
+    let cli = Cli::of(&cluster);
+    let client = cluster.client().await.unwrap();
+    let options = LockOptions::default().ttl(Duration::from_hours(1));
+    let guard = client.lock_with("held", options).await.unwrap().expect("the lock is free");
+    client.put("expired", "old").await.unwrap();
+    let path = cluster.dir().join("rows.jsonl");
+    let load = format!("load {} --timeout 60s", path.display());
+
+    // These make the file large, but only the last two are written.
+    let filler = |row: usize| {
+        let key = ["z", "a"][row % 2];
+        json!({"key": key, "value": format!("{row:04}").repeat(16_000)})
+    };
+    let rows = (0..140).map(filler).chain([
+        json!({"key": "session", "value": "1", "expire_at": "4000000000000.0"}),
+        json!({"key": "held", "value": "2"}),
+        json!({"key": "expired", "value": "3", "expire_at": "1500000000000.0"}),
+    ]);
+    let text: String = rows.map(|row| row.to_string() + "\n").collect();
+    std::fs::write(&path, &text).unwrap();
+    let loaded = cli.run(&load).await;
+    assert_eq!(loaded.out, "142 of 143 rows written, 0 malformed, 1 skipped (lock)\n", "{}", loaded.err);
+    assert!(loaded.code == 0 && loaded.err.contains("1 row(s) had already expired"), "{}", loaded.err);
+    assert_eq!(client.holder("held").await.unwrap().map(|holder| holder.token), Some(guard.token()));
+    assert_eq!(cli.text("kv scan --keys-only").await, "a\nheld\nsession\nz\n");
+    let verified = cli.run(&format!("{load} --verify")).await;
+    assert!(verified.out.starts_with("5 keys compared: 0 missing, 1 different"), "{}", verified.err);
+    assert!(verified.err.contains("line 142: held has a different value"), "{}", verified.err);
+
+    let oversized = json!({"key": "b".repeat(5_000), "value": "4"});
+    std::fs::write(&path, format!("{text}{oversized}\n")).unwrap();
+    let refused = cli.run(&load).await;
+    assert!(refused.code == 4 && refused.err.contains("line 144: KEY_TOO_LARGE"), "{}", refused.err);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_user_that_may_only_write_loads_with_a_warning() {
     let cluster = Cluster::builder().with_tls().start_alone(None).await.unwrap();
     let root = cluster.client().await.unwrap();

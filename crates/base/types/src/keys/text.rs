@@ -21,20 +21,18 @@ pub fn escape(raw: &[u8]) -> String {
 /// A message with the offset of the incomplete or unknown escape.
 pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
-    let mut bytes = text.bytes().enumerate();
-    while let Some((at, byte)) = bytes.next() {
-        if byte != b'\\' {
-            out.push(byte);
-            continue;
-        }
-        match bytes.next().map(|(_, b)| b) {
+    let mut bytes = text.as_bytes().iter();
+    while let Some(plain_bytes) = memchr::memchr(b'\\', bytes.as_slice()) {
+        let at = text.len() - bytes.len() + plain_bytes;
+        out.extend_from_slice(&bytes.as_slice()[..plain_bytes]);
+        match bytes.nth(plain_bytes + 1).copied() {
             Some(b'\\') => out.push(b'\\'),
             Some(b'n') => out.push(b'\n'),
             Some(b'r') => out.push(b'\r'),
             Some(b't') => out.push(b'\t'),
             Some(b'0') => out.push(0),
             Some(b'x') => {
-                let mut digit = || bytes.next().and_then(|(_, b)| (b as char).to_digit(16));
+                let mut digit = || bytes.next().and_then(|&byte| char::from(byte).to_digit(16));
                 match (digit(), digit()) {
                     (Some(high), Some(low)) => out.push((high * 16 + low) as u8),
                     _ => return Err(format!("\\x at byte {at} needs two hexadecimal digits")),
@@ -45,6 +43,7 @@ pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
             }
         }
     }
+    out.extend_from_slice(bytes.as_slice());
     Ok(out)
 }
 

@@ -2,6 +2,8 @@
 //!
 //! All three modes read rows from `source`, which parses them with [`drover_records`]. A dry run contacts no node.
 //!
+//! To write them, `order` checks the input and sorts a large file, `queue` reads ahead in a thread, and `write` sends the rows.
+//!
 //! # Invariants
 //!
 //! - The last row of a key wins, although batches are written concurrently.
@@ -12,7 +14,9 @@
 
 mod args;
 mod batch;
-mod repeats;
+mod order;
+mod progress;
+mod queue;
 mod source;
 mod verify;
 mod write;
@@ -36,7 +40,7 @@ const MAX_REPORTED: u64 = 20;
 const PREVIEW_ROWS: usize = 10;
 
 pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Result<Exit> {
-    let mut source = Source::open(&args.file, args.layout(global.hex)?)?;
+    let source = Source::open(&args.file, args.layout(global.hex)?)?;
     if args.verify {
         return verify::run(global, &source, output).await;
     }
@@ -45,8 +49,9 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     }
     let client = global.connect().await?;
     check_not_attached(&client).await?;
-    source.check().context("nothing was written")?;
-    let counts = write::run(&client, source, args.parallel.into()).await?;
+    let parallel = usize::from(args.parallel);
+    let input = order::prepare(source, parallel).context("nothing was written")?;
+    let counts = write::run(&client, input, parallel, global.notation()).await?;
     let Counts { rows, malformed, locks } = counts;
     let written = counts.written();
     let text = format!("{written} of {rows} rows written, {}", counts.skipped());

@@ -8,11 +8,10 @@ use std::path::Path;
 
 use anyhow::Context;
 use drover_backup::is_lock;
-use drover_records::{Error, Item, Layout, Reader, Row};
+use drover_records::{Error, Item, Layout, Reader, Repeats, Row, Rows};
 use indicatif::ProgressBar;
 
 use super::MAX_REPORTED;
-use super::repeats::{EXACT_KEYS, Repeats};
 use crate::cli::{UsageError, notice, progress};
 
 pub struct Source {
@@ -58,17 +57,47 @@ impl Source {
         Ok(Self { file, size: metadata.is_file().then_some(metadata.len()), layout })
     }
 
+    /// The size of a regular file.
+    pub fn size(&self) -> Option<u64> {
+        self.size
+    }
+
     /// Reads a regular file to its end and rewinds it, so that a refusal comes before any write.
     pub fn check(&mut self) -> anyhow::Result<()> {
         if self.size.is_some() {
             let start = self.file.stream_position()?;
             let bar = self.bar().with_message("checking");
-            for item in Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)? {
+            for item in self.items(&bar)? {
                 item?;
             }
             self.file.seek(SeekFrom::Start(start))?;
         }
         Ok(())
+    }
+
+    /// Checks a regular file too, and passes the rows of [`Source::read`] to `each`. Returns their counts, and the few
+    /// messages that `read` would have printed.
+    pub fn check_rows(&mut self, mut each: impl FnMut(&Row)) -> anyhow::Result<(Counts, Vec<String>)> {
+        let start = self.file.stream_position()?;
+        let bar = self.bar().with_message("checking");
+        let mut messages = Vec::new();
+        let report = |text: &str| messages.push(text.to_owned());
+        let counts = self.read_and_report(&bar, report, |row| {
+            each(&row);
+            ControlFlow::Continue(())
+        })?;
+        self.file.seek(SeekFrom::Start(start))?;
+        Ok((counts, messages))
+    }
+
+    /// The rows of [`Source::read`], without its messages.
+    pub fn into_rows(self) -> anyhow::Result<Rows> {
+        let items = Reader::new(self.file, &self.layout).map_err(classify)?;
+        Ok(Box::new(items.filter_map(|item| match item {
+            Ok(Item::Row(row)) if !is_lock(&row.value) => Some(Ok(row)),
+            Ok(Item::Row(_) | Item::Malformed(_) | Item::Warning(_)) => None,
+            Err(error) => Some(Err(error)),
+        })))
     }
 
     /// A progress bar for one pass over the source.
@@ -78,11 +107,24 @@ impl Source {
     }
 
     /// Passes each valid row that is not a lock to `each`. Blocks.
-    pub fn read(&self, bar: &ProgressBar, mut each: impl FnMut(Row) -> ControlFlow<()>) -> anyhow::Result<Counts> {
+    pub fn read(&self, bar: &ProgressBar, each: impl FnMut(Row) -> ControlFlow<()>) -> anyhow::Result<Counts> {
+        self.read_and_report(bar, |text| bar.suspend(|| notice(text)), each)
+    }
+
+    fn items(&self, bar: &ProgressBar) -> anyhow::Result<Reader> {
+        Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)
+    }
+
+    fn read_and_report(
+        &self,
+        bar: &ProgressBar,
+        mut report: impl FnMut(&str),
+        mut each: impl FnMut(Row) -> ControlFlow<()>,
+    ) -> anyhow::Result<Counts> {
         let mut counts = Counts::default();
-        let mut repeats = Repeats::new(EXACT_KEYS);
-        let report = |text: &str| bar.suspend(|| notice(text));
-        for item in Reader::new(bar.wrap_read(self.file.try_clone()?), &self.layout).map_err(classify)? {
+        let mut repeats = Repeats::default();
+        let shows_rows = bar.message().is_empty();
+        for item in self.items(bar)? {
             match item? {
                 Item::Warning(problem) => {
                     report(&format!("warning: {problem}"));
@@ -109,7 +151,7 @@ impl Source {
                 }
             }
             counts.rows += 1;
-            if counts.rows.is_multiple_of(1_000) {
+            if shows_rows && counts.rows.is_multiple_of(1_000) {
                 bar.set_message(format!("{} rows", counts.rows));
             }
         }

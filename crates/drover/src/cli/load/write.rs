@@ -1,73 +1,55 @@
-//! Writes rows in rounds, and accounts for every row if the load stops.
+//! Writes rows in rounds, until the input ends, a write fails or a signal arrives.
 //!
-//! A thread reads rows into a bounded queue. A round takes all that are waiting and writes them as concurrent
-//! transactions with distinct keys. The next round starts only after all have committed, so the last row of a key wins
-//! and everything before the current round is known to be written.
+//! A round writes rows with distinct keys as concurrent transactions. The next round starts only after all have committed,
+//! so the last row of a key wins and all earlier rounds are known to be written. In file order, a round takes all rows that
+//! are waiting. In key order, it takes a part of a sorted batch.
 //!
 //! A transaction first reads its keys, and leaves out those that hold a lock. A lock that is acquired after that read
 //! makes the commit conflict.
 
 use std::cell::{Cell, RefCell};
-use std::ops::ControlFlow;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drover_backup::{WriteWindow, is_lock};
-use drover_client::{Client, Error, Reason, Timestamp, Transaction, TransactionOptions};
-use drover_records::Row;
+use drover_client::{Client, Error, Reason, Route, Timestamp, Transaction, TransactionOptions};
+use drover_records::{Put, SortedBatch, chunks_within, last_rows};
 use futures::{StreamExt, stream};
-use tokio::sync::{Semaphore, mpsc};
+use indicatif::ProgressBar;
+use tokio::sync::mpsc;
 
-use super::batch::{Put, plan};
-use super::source::{Counts, Source};
-use crate::cli::interrupt::{InFlight, interrupted_error};
-use crate::cli::{Settle, notice};
+use super::batch::plan;
+use super::order::Input;
+use super::progress::Progress;
+use super::queue::{Queue, ROUND_BYTES, ROUND_ROWS, Reading, RowQueue};
+use super::source::Counts;
+use crate::cli::interrupt::{InFlight, Interrupts};
+use crate::cli::{Notation, notice};
 
-/// The capacity of the queue, and so the size of a round. A larger row fills the queue alone.
-const QUEUE_BYTES: usize = 4 << 20;
-const QUEUE_ROWS: usize = 8_192;
 /// How often to fetch the routes, and how long to wait for them.
 const ROUTES_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a signal waits for the responses in flight, which make the report exact.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a delayed commit can still apply: the default of `txn.max_age_ms`.
-const TXN_MAX_AGE: Duration = Duration::from_secs(300);
 
-/// Writes every valid row of the source.
-pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Result<Counts> {
+/// Writes every valid row of the input. A report shows a key in `notation`.
+pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notation) -> anyhow::Result<Counts> {
     let (in_flight, mut signals) = InFlight::listen()?;
-    let (sender, queue) = mpsc::channel(QUEUE_ROWS);
-    let space = Arc::new(Semaphore::new(QUEUE_BYTES));
-    let bar = source.bar();
-    let reader = tokio::task::spawn_blocking({
-        let space = Arc::clone(&space);
-        let bar = bar.clone();
-        move || {
-            source.read(&bar, |row| enqueue(row, &space, &sender).map_or(ControlFlow::Break(()), ControlFlow::Continue))
-        }
-    });
-    let window = RefCell::new(WriteWindow::new(parallel));
+    let Reading { queue, thread, bar } = Reading::start(input);
     let writer = Writer {
         client,
         parallel,
-        window,
+        notation,
+        window: RefCell::new(WriteWindow::new(parallel)),
+        routes: RefCell::default(),
+        routes_due: Cell::new(Instant::now()),
         progress: RefCell::default(),
         stopping: Cell::new(false),
         may_read: Cell::new(true),
     };
-    let mut rounds = pin!(writer.rounds(queue, &space));
     in_flight.set();
-    if signals.run_cancellable(&mut rounds).await.is_none() {
-        writer.stopping.set(true);
-        if writer.progress.borrow().unknown > 0 {
-            // Rows without a response after the timeout or a second signal stay unknown.
-            let _ = signals.run_cancellable(tokio::time::timeout(DRAIN_TIMEOUT, rounds)).await;
-        }
-    }
+    writer.write_until_signal(queue, &mut signals).await;
     in_flight.clear();
-    space.close();
     bar.finish_and_clear();
     let progress = writer.progress.take();
     if progress.expired > 0 {
@@ -86,7 +68,7 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
         return Err(progress.into_error(client).context(report));
     }
     let report = format!("{written} rows were written before the load stopped; correct the input and run it again");
-    let mut counts = reader.await?.map_err(|error| error.context(report))?;
+    let mut counts = thread.await?.map_err(|error| error.context(report))?;
     counts.locks += locked;
     anyhow::ensure!(
         written == counts.written(),
@@ -97,82 +79,13 @@ pub async fn run(client: &Client, source: Source, parallel: usize) -> anyhow::Re
     Ok(counts)
 }
 
-fn queued_bytes(row: &Row) -> usize {
-    (row.key.len() + row.value.len()).min(QUEUE_BYTES)
-}
-
-/// Blocks until the queue has space. Returns `None` if the load has stopped.
-fn enqueue(row: Row, space: &Semaphore, sender: &mpsc::Sender<Row>) -> Option<()> {
-    futures::executor::block_on(async {
-        space.acquire_many(queued_bytes(&row) as u32).await.ok()?.forget();
-        sender.send(row).await.ok()
-    })
-}
-
-/// Counts rows of the file.
-#[derive(Default)]
-struct Progress {
-    written: u64,
-    /// The written rows whose expiry had passed.
-    expired: u64,
-    /// Skipped, because their keys hold locks.
-    locked: u64,
-    first_locked_line: Option<u64>,
-    /// Sent, with no definite response so far.
-    unknown: u64,
-    /// The first line of the round, until the round is complete.
-    round_line: Option<u64>,
-    /// The failed requests, with the first line of each.
-    failures: Vec<(u64, Error)>,
-}
-
-impl Progress {
-    /// Counts a row that was committed at `commit_ts`, or else skipped for a lock.
-    fn add(&mut self, put: &Put, commit_ts: Option<Timestamp>) {
-        match commit_ts {
-            Some(commit_ts) => {
-                self.expired += u64::from(put.expire_at.is_some_and(|at| at <= commit_ts));
-                self.written += put.rows;
-            }
-            None => {
-                self.first_locked_line = Some(self.first_locked_line.map_or(put.line, |line| line.min(put.line)));
-                self.locked += put.rows;
-            }
-        }
-    }
-
-    fn report(&self) -> String {
-        let mut details = Vec::new();
-        if let Some(line) = self.round_line.filter(|&line| line > 1 && self.written > 0) {
-            details.push(format!("the load is complete before line {line}"));
-        }
-        if self.unknown > 0 {
-            details.push(format!("{} more rows may have been written", self.unknown));
-        }
-        let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join("; ")) };
-        let is_denied = self.failures.iter().any(|(_, error)| error.is_denial());
-        let first = if is_denied { "correct the input or the user's access, and " } else { "" };
-        format!("{} rows were written before the load stopped; {first}run it again{details}", self.written)
-    }
-
-    /// Why the load stopped. A refusal never hides an unknown outcome.
-    fn into_error(self, client: &Client) -> anyhow::Error {
-        let settle = Settle::for_bulk(&client.with_deadline(client.deadline() + TXN_MAX_AGE));
-        let failures = self.failures.into_iter().filter(|(_, error)| error.is_unknown() || self.unknown == 0);
-        match failures.min_by_key(|(line, _)| *line) {
-            Some((line, error)) => settle.add_to(error).context(format!("line {line}")),
-            None if self.unknown > 0 => settle.add_to(interrupted_error()),
-            None => {
-                Settle::Again.add_to(Error::unknown(Reason::TimeoutIndefinite, "interrupted; no write is in flight"))
-            }
-        }
-    }
-}
-
 struct Writer<'a> {
     client: &'a Client,
     parallel: usize,
+    notation: Notation,
     window: RefCell<WriteWindow>,
+    routes: RefCell<Vec<Route>>,
+    routes_due: Cell<Instant>,
     progress: RefCell<Progress>,
     /// Set by a failure or a signal. No further request is sent.
     stopping: Cell<bool>,
@@ -181,27 +94,73 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    async fn rounds(&self, mut queue: mpsc::Receiver<Row>, space: &Semaphore) {
-        let limit = if self.parallel == 1 { 1 } else { QUEUE_ROWS };
-        let mut rows = Vec::new();
-        let mut routes = Vec::new();
-        let mut routes_due = Instant::now();
-        while queue.recv_many(&mut rows, limit).await > 0 {
-            space.add_permits(rows.iter().map(queued_bytes).sum());
-            self.progress.borrow_mut().round_line = Some(rows[0].line);
-            if rows.len() > 1 && routes_due <= Instant::now() {
-                // Stale routes only cost a two-phase commit, and the writes report an unavailable cluster.
-                routes = self.client.with_deadline(ROUTES_INTERVAL).routes().await.map_or(routes, |map| map.routes);
-                routes_due = Instant::now() + ROUTES_INTERVAL;
+    async fn write_until_signal(&self, queue: Queue, signals: &mut Interrupts) {
+        let mut writing = pin!(self.write(queue));
+        if signals.run_cancellable(&mut writing).await.is_none() {
+            self.stopping.set(true);
+            if self.progress.borrow().unknown > 0 {
+                // Rows without a response after the timeout or a second signal stay unknown.
+                let _ = signals.run_cancellable(tokio::time::timeout(DRAIN_TIMEOUT, writing)).await;
             }
-            let mut refused = self.send_all(plan(std::mem::take(&mut rows), &routes)).await;
-            refused.sort_by_key(|put| put.line);
-            self.send_all(refused.into_iter().map(|put| vec![put]).collect()).await;
+        }
+    }
+
+    async fn write(&self, queue: Queue) {
+        match queue {
+            Queue::Rows(rows) => self.write_in_file_order(rows).await,
+            Queue::Sorted(batches, bar) => self.write_in_key_order(batches, &bar).await,
+        }
+    }
+
+    async fn write_in_file_order(&self, mut queue: RowQueue) {
+        let limit = if self.parallel == 1 { 1 } else { ROUND_ROWS };
+        while let Some(rows) = queue.take(limit).await {
+            self.progress.borrow_mut().complete_before_line = Some(rows[0].line);
+            self.write_round(last_rows(rows)).await;
             if self.stopping.get() {
                 return;
             }
-            self.progress.borrow_mut().round_line = None;
+            self.progress.borrow_mut().complete_before_line = None;
         }
+    }
+
+    async fn write_in_key_order(&self, mut batches: mpsc::Receiver<SortedBatch>, bar: &ProgressBar) {
+        while let Some(SortedBatch { puts, complete_before_line }) = batches.recv().await {
+            let last_key = puts.last().map(|put| self.notation.abbreviate(&put.key));
+            self.write_sorted_batch(puts).await;
+            if self.stopping.get() {
+                return;
+            }
+            let mut progress = self.progress.borrow_mut();
+            progress.complete_before_line = complete_before_line;
+            progress.complete_up_to_key = last_key;
+            bar.set_position(progress.written + progress.locked);
+        }
+    }
+
+    /// Writes rows whose keys ascend, and lie above those of all earlier batches. Afterwards `progress` accounts for all
+    /// of them, unless `stopping` is set.
+    async fn write_sorted_batch(&self, puts: Vec<Put>) {
+        for round in chunks_within(puts, ROUND_ROWS, ROUND_BYTES, Put::bytes) {
+            if self.stopping.get() {
+                return;
+            }
+            self.write_round(round).await;
+        }
+    }
+
+    async fn write_round(&self, puts: Vec<Put>) {
+        if puts.len() > 1 && self.routes_due.get() <= Instant::now() {
+            // Stale routes only cost a two-phase commit, and the writes report an unavailable cluster.
+            if let Ok(map) = self.client.with_deadline(ROUTES_INTERVAL).routes().await {
+                *self.routes.borrow_mut() = map.routes;
+            }
+            self.routes_due.set(Instant::now() + ROUTES_INTERVAL);
+        }
+        let batches = plan(puts, &self.routes.borrow());
+        let mut refused = self.send_all(batches).await;
+        refused.sort_by_key(|put| put.line);
+        self.send_all(refused.into_iter().map(|put| vec![put]).collect()).await;
     }
 
     async fn send_all(&self, batches: Vec<Vec<Put>>) -> Vec<Put> {

@@ -1,10 +1,12 @@
 //! An object whose members are the rows, as in `{"EUR":"Euro","JPY":"Yen"}`.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 
 use super::frame::{self, Nesting};
-use super::object::{NOT_UTF8, describe};
+use super::object::{NOT_UTF8, describe, string};
 use crate::input::Input;
 use crate::item::{Items, refused};
 use crate::layout::same_name;
@@ -71,7 +73,7 @@ fn take(input: &mut Input) -> Result<Result<Bytes, String>, Error> {
     let text = &input.text()[..end];
     serde_json::from_slice::<IgnoredAny>(text).map_err(|error| refused(input.line(), describe(&error)))?;
     let content = match std::str::from_utf8(text) {
-        Ok(text) if text.starts_with('"') => serde_json::from_str(text).map_err(|error| describe(&error)),
+        Ok(text) if text.starts_with('"') => string(text).map(Cow::into_owned),
         Ok(text) => Ok(text.to_owned()),
         Err(_) => Err(NOT_UTF8.to_owned()),
     };

@@ -32,6 +32,11 @@ impl Nesting {
         Ok(())
     }
 
+    /// The number of bytes at the start of `text` that are within a string, and need not be pushed.
+    fn plain_bytes(&self, text: &[u8]) -> usize {
+        if self.in_string && !self.escaped { memchr::memchr2(b'"', b'\\', text).unwrap_or(text.len()) } else { 0 }
+    }
+
     pub fn is_open(&self) -> bool {
         self.in_string || self.depth > 0
     }
@@ -91,6 +96,7 @@ pub fn value(input: &mut Input) -> Result<usize, Error> {
         }
         nesting.push(byte).map_err(|why| refused(input.line(), why))?;
         end += 1;
+        end += nesting.plain_bytes(&input.text()[end..]);
         input.check_size(end)?;
         if !nesting.is_open() && b"\"]}".contains(&byte) {
             return Ok(end);

@@ -1,9 +1,11 @@
 //! Takes the key and the value from one JSON object, keeping the exact text of anything but a string.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
 use drover_types::Timestamp;
+use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -17,6 +19,10 @@ const EXPIRY: &str = "expire_at";
 const EARLIEST_EXPIRY_MS: u64 = 1_000_000_000_000;
 /// In the year 4199. Nodes refuse an expiry from this time on (`TxnUpdate::EXPIRIES`).
 const END_OF_EXPIRIES_MS: u64 = 1 << 46;
+
+/// The name of a member. It is copied only if it has an escape.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// The members that match one wanted name.
 #[derive(Default, Clone, Copy)]
@@ -66,7 +72,7 @@ impl<'a> Object<'a> {
         let text = match self.expiry.last.map(RawValue::get) {
             _ if self.expiry.count > 1 => return Err(format!("has more than one field {EXPIRY}")),
             None | Some("null") => return Ok(None),
-            Some(text) => serde_json::from_str::<String>(text).ok().filter(|text| text.contains('.')),
+            Some(text) => string(text).ok().filter(|text| text.contains('.')),
         };
         match text.and_then(|text| text.parse::<Timestamp>().ok()) {
             Some(at) if at.physical().unix_ms() >= END_OF_EXPIRIES_MS => {
@@ -108,10 +114,9 @@ impl<'a> Object<'a> {
         if found.count > 1 {
             return Err(format!("has more than one field {name} or {name}_hex"));
         }
-        let string = || serde_json::from_str::<String>(text).map_err(|error| describe(&error));
         match (text.starts_with('"'), found.is_hex) {
-            (true, false) => Ok(string()?.into()),
-            (true, true) => parse_hex(&string()?).map_err(|why| format!("{name}_hex: {why}")),
+            (true, false) => Ok(string(text)?.into_owned().into()),
+            (true, true) => parse_hex(&string(text)?).map_err(|why| format!("{name}_hex: {why}")),
             (false, true) => Err(format!("{name}_hex is not a string")),
             (false, false) if at == 0 && text == "null" => Err("the key is null".to_owned()),
             (false, false) => Ok(Bytes::copy_from_slice(text.as_bytes())),
@@ -127,29 +132,38 @@ impl<'a> Visitor<'a> for Object<'a> {
     }
 
     fn visit_map<A: MapAccess<'a>>(mut self, mut members: A) -> Result<Self, A::Error> {
-        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+        while let Some((Name(name), value)) = members.next_entry::<Name<'a>, &RawValue>()? {
+            let name: &str = &name;
             self.has_revision |= name == "mod_revision";
             self.has_kvs |= name == "kvs";
             self.has_flags |= name.eq_ignore_ascii_case("flags");
             self.members += 1;
-            if expiry::is_name(&name) && !self.names.iter().any(|chosen| same_name(chosen, &name)) {
-                if same_name(&name, EXPIRY) {
+            if expiry::is_name(name) && !self.names.iter().any(|chosen| same_name(chosen, name)) {
+                if same_name(name, EXPIRY) {
                     self.expiry = Matches { last: Some(value), count: self.expiry.count + 1, is_hex: false };
                 } else if expiry::is_set(value.get().as_bytes()) {
-                    self.other_expiry.get_or_insert_with(|| name.clone());
+                    self.other_expiry.get_or_insert_with(|| name.to_owned());
                 }
             }
             for (at, wanted) in self.names.into_iter().enumerate() {
                 let is_hex = name.strip_suffix("_hex") == Some(wanted);
                 let matches = match is_hex || name == wanted {
                     true => &mut self.exact[at],
-                    false if same_name(&name, wanted) => &mut self.other_case[at],
+                    false if same_name(name, wanted) => &mut self.other_case[at],
                     false => continue,
                 };
                 *matches = Matches { last: Some(value), count: matches.count + 1, is_hex };
             }
         }
         Ok(self)
+    }
+}
+
+/// The content of a string, given the text of a value whose syntax has been checked. Fails for any other value.
+pub fn string(text: &str) -> Result<Cow<'_, str>, String> {
+    match text.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
+        Some(content) if memchr::memchr(b'\\', content.as_bytes()).is_none() => Ok(Cow::Borrowed(content)),
+        _ => serde_json::from_str::<String>(text).map(Cow::Owned).map_err(|error| describe(&error)),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Signs that a valid record does not mean what its format says.
 
+use memchr::{memchr, memchr2};
+
 use super::split::Record;
 use crate::{Format, Layout};
 
@@ -34,7 +36,8 @@ pub fn is_like_utf16(record: &Record) -> bool {
 
 /// Whether a backslash escapes one of `letters`.
 pub fn has_escape(cell: &[u8], letters: &[u8]) -> bool {
-    let mut bytes = cell.iter();
+    let Some(first) = memchr(b'\\', cell) else { return false };
+    let mut bytes = cell[first..].iter();
     while bytes.any(|&byte| byte == b'\\') {
         if bytes.next().is_some_and(|letter| letters.contains(letter)) {
             return true;
@@ -45,7 +48,8 @@ pub fn has_escape(cell: &[u8], letters: &[u8]) -> bool {
 
 /// Whether the cell has further lines, each with a delimiter.
 pub fn holds_rows(cell: &[u8], delimiter: u8) -> bool {
-    let mut lines = cell.split(|byte| b"\r\n".contains(byte)).skip(1).filter(|line| !line.is_empty()).peekable();
+    let Some(first_break) = memchr2(b'\r', b'\n', cell) else { return false };
+    let mut lines = cell[first_break..].split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty()).peekable();
     lines.peek().is_some() && lines.all(|line| line.contains(&delimiter))
 }
 

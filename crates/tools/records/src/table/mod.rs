@@ -18,12 +18,13 @@ use bytes::Bytes;
 use comments::Comments;
 pub use comments::resembles_comment;
 use drover_types::unescape;
+use memchr::memchr;
 use split::{Record, Splitter};
 use undeclared::UndeclaredHeader;
 
 use crate::input::{Input, LOOKAHEAD_BYTES};
 use crate::item::{Items, refused};
-use crate::{Column, Error, Format, Layout, expiry, parse_hex, spreadsheet};
+use crate::{Column, Error, Format, Layout, decode_hex, expiry, spreadsheet};
 
 /// How many rows the detection of the delimiter and the header may read.
 const LOOKAHEAD_ROWS: usize = 32;
@@ -86,7 +87,7 @@ impl Table {
     /// Reads one record. Returns false at the end of the file.
     pub fn advance(&mut self, items: &mut Items) -> Result<bool, Error> {
         let record = self.ahead.next().map_or_else(|| self.splitter.read(), |record| Ok(Some(record)))?;
-        let Some(record) = record else {
+        let Some(mut record) = record else {
             self.undeclared.decide(items);
             return Ok(false);
         };
@@ -106,17 +107,15 @@ impl Table {
         self.check_expiry(&record)?;
         self.undeclared.observe(&record, self.columns, items);
         self.warn(&record, items);
-        let [key, value] = self.columns.map(|at| self.decode(&record.cells[at]));
-        if self.layout.format == Format::Tsv
+        let has_escape = self.layout.format == Format::Tsv
             && !self.layout.raw
-            && key.is_ok()
-            && value.is_ok()
-            && self.columns.iter().any(|&at| doubt::has_escape(&record.cells[at], b"nrt0"))
-        {
+            && self.columns.iter().any(|&at| doubt::has_escape(&record.cells[at], b"nrt0"));
+        self.model.get_or_insert_with(|| record.clone());
+        let [key, value] = record.take_cells(self.columns).map(|cell| self.decode(cell));
+        if has_escape && key.is_ok() && value.is_ok() {
             items.warn(record.line, r"\n, \r, \t and \0 are decoded as escapes; pass --raw if backslashes are literal");
         }
         items.row(record.line, key.and_then(|key| Ok((key, value?))));
-        self.model.get_or_insert(record);
         Ok(true)
     }
 
@@ -301,11 +300,11 @@ impl Table {
         }
     }
 
-    fn decode(&self, cell: &[u8]) -> Result<Bytes, String> {
+    fn decode(&self, cell: Vec<u8>) -> Result<Bytes, String> {
         let bytes = match &self.layout {
-            Layout { hex: true, .. } => parse_hex(&String::from_utf8_lossy(cell))?,
+            Layout { hex: true, .. } => decode_hex(&cell)?,
             Layout { format: Format::Tsv, raw: false, .. } => unescape_cell(cell)?,
-            _ => Bytes::copy_from_slice(cell),
+            _ => Bytes::from(cell),
         };
         Ok(if self.layout.spreadsheet { spreadsheet::restore(bytes) } else { bytes })
     }
@@ -329,17 +328,19 @@ fn header_candidates(splitter: &mut Splitter, layout: &Layout) -> Result<Vec<Rec
     Ok(records)
 }
 
-fn unescape_cell(cell: &[u8]) -> Result<Bytes, String> {
-    let text = std::str::from_utf8(cell)
+fn unescape_cell(cell: Vec<u8>) -> Result<Bytes, String> {
+    let text = String::from_utf8(cell)
         .map_err(|_| "is not UTF-8; pass --encoding (such as windows-1252) for text, or --raw to keep the bytes")?;
-    let unescaped = match cell {
-        _ if !cell.contains(&b'\\') => Ok(cell.to_vec()),
+    if memchr(b'\\', text.as_bytes()).is_none() {
+        return Ok(Bytes::from(text));
+    }
+    let unescaped = match text.as_bytes() {
         br"\N" => Err(r"\N is a database's NULL: export as CSV instead".to_owned()),
         // A dump writes these four bytes as `\xNN`.
         [b'A'..=b'Z' | b'c'..=b'e', b':', b'\\', b'n' | b'r' | b't' | b'0', ..] => {
             Err("a cell is either a Windows path or has an escape: write an escape as \\xNN".to_owned())
         }
-        _ => unescape(text),
+        _ => unescape(&text),
     };
     unescaped.map(Bytes::from).map_err(|why| format!("{why}, or pass --raw if backslashes are literal"))
 }

@@ -1,8 +1,9 @@
 //! Splits TSV and CSV into records and cells.
 //!
-//! `csv_core` accepts any quoting, so this module first finds the end of a record and checks its quotes.
+//! For CSV, it first finds the end of a record and checks its quotes, which a CSV library would accept in any place. All
+//! searches use `memchr`, because a loop over each byte would take most of the time of a load.
 
-use csv_core::{ReadRecordResult, ReaderBuilder};
+use memchr::{memchr, memchr_iter};
 
 use super::delimiter;
 use crate::input::Input;
@@ -12,6 +13,7 @@ use crate::{Error, Format, Layout};
 const MAX_COLUMNS: usize = 1 << 16;
 
 /// One row of a table.
+#[derive(Clone)]
 pub struct Record {
     pub line: u64,
     /// Empty if the record has a defect.
@@ -33,6 +35,13 @@ impl Record {
     pub fn is_blank(&self) -> bool {
         let only_spaces = matches!(&self.cells[..], [cell] if cell.trim_ascii().is_empty());
         self.defect.is_none() && (self.width() == 0 || only_spaces)
+    }
+
+    /// Moves two cells out of the record. The indexes may be equal.
+    pub fn take_cells(&mut self, [first, second]: [usize; 2]) -> [Vec<u8>; 2] {
+        let one = std::mem::take(&mut self.cells[first]);
+        let other = if first == second { one.clone() } else { std::mem::take(&mut self.cells[second]) };
+        [one, other]
     }
 }
 
@@ -57,41 +66,42 @@ impl Quoting {
             _ => Self::Plain,
         }
     }
+
+    /// The number of bytes at the start of `text` that leave this state as it is.
+    fn unchanged_bytes(self, text: &[u8], delimiter: u8) -> usize {
+        match self {
+            Self::Open => bytes_before(b'"', text),
+            Self::Plain => bytes_before(delimiter, text),
+            Self::CellStart | Self::Closed | Self::Stray => 0,
+        }
+    }
 }
 
 pub struct Splitter {
     input: Input,
     pub delimiter: u8,
-    /// `None` for TSV.
-    csv: Option<csv_core::Reader>,
+    is_csv: bool,
     raw: bool,
     comments: Option<bool>,
 }
 
 impl Splitter {
     pub fn new(input: Input, delimiter: u8, layout: &Layout) -> Self {
-        let csv = (layout.format == Format::Csv).then(|| {
-            let mut csv = ReaderBuilder::new().delimiter(delimiter).build();
-            // The first read strips a byte-order mark, which would shift the quotes after they were checked.
-            csv.read_field(b"\n", &mut [0]);
-            csv
-        });
-        Self { input, delimiter, csv, raw: layout.raw, comments: layout.comments }
+        Self { input, delimiter, is_csv: layout.format == Format::Csv, raw: layout.raw, comments: layout.comments }
     }
 
     pub fn read(&mut self) -> Result<Option<Record>, Error> {
         let Some(end) = self.next_line()? else { return Ok(None) };
-        let has_quotes = self.csv.is_some() && self.input.text()[..end].contains(&b'"');
+        let has_quotes = self.is_csv && memchr(b'"', &self.input.text()[..end]).is_some();
         let (end, stray) = if has_quotes { self.quoted_end(end)? } else { (end, None) };
         let (text, rest) = self.input.text().split_at(end);
-        let cells = match (&mut self.csv, stray) {
-            (_, Some(stray)) => Err(stray_quote(text) + &delimiter::hint(&[stray])),
-            (Some(csv), None) if has_quotes => Ok(unquote(csv, text, self.delimiter)),
-            _ => {
+        let cells = match stray {
+            Some(stray) => Err(stray_quote(text) + &delimiter::hint(&[stray])),
+            None if has_quotes => Ok(unquote(text, self.delimiter)),
+            None => {
                 // Text mode on Windows turns CRLF into CR CR LF.
                 let crs = text.iter().rev().take(if self.raw { 1 } else { 2 }).take_while(|&&byte| byte == b'\r');
-                let cells = text[..end - crs.count()].split(|&byte| byte == self.delimiter);
-                Ok(cells.take(MAX_COLUMNS + 1).map(<[u8]>::to_vec).collect())
+                Ok(split(&text[..end - crs.count()], self.delimiter))
             }
         };
         let line = self.input.line();
@@ -127,9 +137,11 @@ impl Splitter {
         let mut from = 0;
         let mut stray = None;
         loop {
-            for &byte in &self.input.text()[from..end] {
+            let mut text = &self.input.text()[from..end];
+            while let Some((&byte, rest)) = text[state.unchanged_bytes(text, self.delimiter)..].split_first() {
                 state = state.after(byte, byte == self.delimiter);
                 stray = stray.or((state == Quoting::Stray).then_some(byte));
+                text = rest;
             }
             // Stray text on a later line means that another row's opening quote was taken for the closing one.
             if (stray.is_some() && from > 0) || (state == Quoting::Open && self.input.peek(end)?.is_none()) {
@@ -153,15 +165,45 @@ fn stray_quote(text: &[u8]) -> String {
     }
 }
 
-/// The cells of a complete record, or one more than the limit allows.
-fn unquote(csv: &mut csv_core::Reader, text: &[u8], delimiter: u8) -> Vec<Vec<u8>> {
-    let most_cells = memchr::memchr_iter(delimiter, text).count().min(MAX_COLUMNS) + 1;
-    let mut bytes = vec![0; text.len() + 1];
-    let mut ends = vec![0; most_cells];
-    let (result, _, written, mut count) = csv.read_record(text, &mut bytes, &mut ends);
-    if result == ReadRecordResult::InputEmpty {
-        count += csv.read_record(b"\n", &mut bytes[written..], &mut ends[count..]).3;
-    }
+/// The number of bytes before the first `byte`, or else all of them.
+fn bytes_before(byte: u8, text: &[u8]) -> usize {
+    memchr(byte, text).unwrap_or(text.len())
+}
+
+/// The cells of a record without quoting, or one more than the limit allows.
+fn split(text: &[u8], delimiter: u8) -> Vec<Vec<u8>> {
     let mut start = 0;
-    ends[..count].iter().map(|&end| bytes[std::mem::replace(&mut start, end)..end].to_vec()).collect()
+    let ends = memchr_iter(delimiter, text).chain([text.len()]).take(MAX_COLUMNS + 1);
+    ends.map(|end| text[std::mem::replace(&mut start, end + 1)..end].to_vec()).collect()
+}
+
+/// The cells of a record whose quotes have been checked, or one more than the limit allows.
+fn unquote(mut text: &[u8], delimiter: u8) -> Vec<Vec<u8>> {
+    let mut cells = Vec::new();
+    loop {
+        let (cell, rest) = match text.strip_prefix(b"\"") {
+            Some(quoted) => quoted_cell(quoted),
+            None => {
+                let (cell, rest) = text.split_at(bytes_before(delimiter, text));
+                (cell.to_vec(), rest)
+            }
+        };
+        cells.push(cell);
+        match rest {
+            [_delimiter, next @ ..] if cells.len() <= MAX_COLUMNS => text = next,
+            _ => return cells,
+        }
+    }
+}
+
+/// Takes the text after an opening quote. Returns the cell, and the text after its closing quote.
+fn quoted_cell(mut text: &[u8]) -> (Vec<u8>, &[u8]) {
+    let mut cell = Vec::new();
+    loop {
+        let (part, rest) = text.split_at(bytes_before(b'"', text));
+        cell.extend_from_slice(part);
+        let Some(next) = rest.strip_prefix(b"\"\"") else { return (cell, rest.get(1..).unwrap_or_default()) };
+        cell.push(b'"');
+        text = next;
+    }
 }

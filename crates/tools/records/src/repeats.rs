@@ -3,19 +3,19 @@
 //! The count is exact while the digests of all keys fit. Whenever they do not, the sample of keys is halved by digest,
 //! and each later repeat counts double. So a large file's few repeats may be missed, but none is invented.
 
-use std::collections::HashSet;
-
+use rustc_hash::FxHashSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of digests that a hash table of 9 MiB holds.
-pub const EXACT_KEYS: usize = 900_000;
+const EXACT_KEYS: usize = 900_000;
 /// The bit of a stored digest that says that its key has been counted.
 const COUNTED: u64 = 1;
 /// The key in the warning is cut to this size.
 const SHOWN_BYTES: usize = 64;
 
+/// The repeated keys of one input.
 pub struct Repeats {
-    sample: HashSet<u64>,
+    sample: FxHashSet<u64>,
     capacity: usize,
     /// The sample holds the digests with at least this many leading zeros.
     halvings: u32,
@@ -24,11 +24,18 @@ pub struct Repeats {
     first: Option<(u64, String)>,
 }
 
+impl Default for Repeats {
+    fn default() -> Self {
+        Self::new(EXACT_KEYS)
+    }
+}
+
 impl Repeats {
-    pub fn new(capacity: usize) -> Self {
-        Self { sample: HashSet::new(), capacity, halvings: 0, keys: 0, first: None }
+    fn new(capacity: usize) -> Self {
+        Self { sample: FxHashSet::default(), capacity, halvings: 0, keys: 0, first: None }
     }
 
+    /// Adds the key of the next row.
     pub fn add(&mut self, line: u64, key: &[u8]) {
         let digest = xxh3_64(key) & !COUNTED;
         if digest.leading_zeros() < self.halvings || self.sample.contains(&(digest | COUNTED)) {
@@ -50,6 +57,7 @@ impl Repeats {
         }
     }
 
+    /// Describes the repeats, if any were found.
     pub fn warning(&self) -> Option<String> {
         let (line, key) = self.first.as_ref()?;
         let keys = self.keys;
