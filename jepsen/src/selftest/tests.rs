@@ -184,6 +184,12 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::FeedWaitsForAck,
     Guard::FeedHistoryChecked,
     Guard::TxnSumChecked,
+    Guard::LinkBeforeEntry,
+    Guard::LinkOutlivesEntry,
+    Guard::LinkAtItsMark,
+    Guard::LinkedGarbageIgnored,
+    Guard::LinkHasOnlyItsRange,
+    Guard::LinkIntoEmptyGroup,
 ];
 
 #[test]

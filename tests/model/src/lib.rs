@@ -32,6 +32,7 @@ pub mod healing;
 pub mod history;
 pub mod identity;
 pub mod latest;
+pub mod links;
 pub mod liveness;
 pub mod merge;
 pub mod migrator;

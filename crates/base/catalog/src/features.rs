@@ -29,3 +29,5 @@ pub const PARTIAL_SNAPSHOT_OFFERS: Version = Version::new(0, 9);
 pub const TABLES_STATE_GARBAGE: Version = Version::new(0, 9);
 /// A catalog command can [depend on a hold](crate::CatalogCommand::hold). Until then, the node checks the hold itself.
 pub const HOLD_CONDITIONS: Version = Version::new(0, 9);
+/// A move can link the source's files into an empty group. Routes of different groups may then have the same shard id.
+pub const LINKED_MOVES: Version = Version::new(0, 9);

@@ -211,6 +211,7 @@ impl Canonical {
             JobEvent::Pause => self.tag(16),
             JobEvent::Resume => self.tag(17),
             JobEvent::Freed => self.tag(20),
+            JobEvent::Linked => self.tag(21),
             JobEvent::Held(pause) => self.tagged(18, [pause.fence.into(), pause.write_us, pause.read_us]),
             JobEvent::Adjust(to) => {
                 let options = [to.max_pause_ms.map(u64::from), to.max_bytes_per_second];

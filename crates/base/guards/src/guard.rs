@@ -734,6 +734,27 @@ guards! {
     TableOfThisShard:
         "drover-fsm::integration" "moving::tables::a_refused_table_adds_no_rows";
 
+    // Linked moves.
+
+    /// H74: a follower would acknowledge an entry whose linked files it lacks.
+    LinkBeforeEntry:
+        "drover-fsm::integration" "moving::links::a_replica_without_the_files_needs_a_snapshot";
+    /// H74: linked files would be removed although a crash can still undo the entry that made them useless.
+    LinkOutlivesEntry:
+        "drover-fsm::integration" "moving::links::unused_files_are_removed_only_once_no_replay_needs_them";
+    /// H117: each replica would link the rows as of a different entry.
+    LinkAtItsMark:
+        "drover-fsm::integration" "moving::links::replicas_that_link_at_different_times_have_the_same_rows";
+    /// H117: digests would count the garbage that only some replicas of the source have collected.
+    LinkedGarbageIgnored:
+        "drover-fsm::integration" "moving::links::replicas_that_link_at_different_times_have_the_same_rows";
+    /// H117: the target would keep the source's locks, trackers and other ranges.
+    LinkHasOnlyItsRange:
+        "drover-fsm::integration" "moving::links::a_linked_range_arrives_with_its_records_and_nothing_else";
+    /// H117: a link would replace the rows of the target's other ranges.
+    LinkIntoEmptyGroup:
+        "drover-fsm::integration" "moving::links::only_an_unused_import_of_an_empty_group_is_linked";
+
     // Holds and changes.
 
     /// H57: the garbage collection floor would pass a hold.

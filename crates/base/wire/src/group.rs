@@ -50,6 +50,21 @@ pub enum GroupOp {
     /// Computes an outgoing range's checksum as of the entry that armed its tracker. Any replica that has applied that
     /// entry can serve this.
     SumRange { job: JobId, armed_at: u64 },
+    /// Links the files of an incoming range from the node's replica of the source, and responds with
+    /// [`GroupReply::Moved`]. Every replica of the target must serve this itself.
+    StageLink {
+        /// The job that is moving the range.
+        job: JobId,
+        /// The group that the range moves from.
+        source: GroupId,
+        /// The shard that the import has reserved for a copy.
+        reserved: ShardId,
+        /// The index of the source's entry whose rows the files must have.
+        marked_at: u64,
+    },
+    /// Purges the log through an applied entry, so that a follower gets a snapshot instead of it. Responds with
+    /// [`GroupReply::Moved`].
+    PurgeThrough { index: u64 },
     /// Drops the retirement markers of jobs below this id, which have ended in every group. Leader only.
     ForgetJobs { below: JobId },
     /// Joins the owned intervals that cover this one. Leader only.
@@ -222,6 +237,16 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
         GroupOp::SumRange { job, armed_at } => {
             (None, Body::SumRange(v1::GroupSumRange { job_id: job.0, armed_at: *armed_at }))
         }
+        GroupOp::StageLink { job, source, reserved, marked_at } => {
+            let stage = v1::GroupStageLink {
+                job_id: job.0,
+                source_group_id: source.0,
+                reserved_shard_id: reserved.0,
+                marked_at: *marked_at,
+            };
+            (None, Body::StageLink(stage))
+        }
+        GroupOp::PurgeThrough { index } => (None, Body::PurgeThrough(*index)),
         GroupOp::JoinIntervals { interval } => (None, Body::JoinIntervals(encode_range(interval))),
         GroupOp::Keyspace { step, observed_version } => {
             (Some(*observed_version), Body::Keyspace(encode_keyspace_step(step, *observed_version)))
@@ -304,6 +329,15 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
         Body::MoveStep(command) => GroupOp::MoveStep { command },
         Body::ObserveMove(v1::GroupObserveMove { job_id }) => GroupOp::ObserveMove { job: JobId(job_id) },
         Body::SumRange(v1::GroupSumRange { job_id, armed_at }) => GroupOp::SumRange { job: JobId(job_id), armed_at },
+        Body::StageLink(v1::GroupStageLink { job_id, source_group_id, reserved_shard_id, marked_at }) => {
+            GroupOp::StageLink {
+                job: JobId(job_id),
+                source: GroupId(source_group_id),
+                reserved: ShardId(reserved_shard_id),
+                marked_at,
+            }
+        }
+        Body::PurgeThrough(index) => GroupOp::PurgeThrough { index },
         Body::JoinIntervals(range) => GroupOp::JoinIntervals { interval: decode_range(Some(range))? },
         Body::Keyspace(step) => {
             let (step, observed_version) = decode_keyspace_step(step)?;

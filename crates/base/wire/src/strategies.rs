@@ -229,6 +229,10 @@ pub fn group_call() -> impl Strategy<Value = GroupCall> {
         bytes().prop_map(|command| GroupOp::MoveStep { command }),
         any::<u64>().prop_map(|job| GroupOp::ObserveMove { job: JobId(job) }),
         any::<(u64, u64)>().prop_map(|(job, armed_at)| GroupOp::SumRange { job: JobId(job), armed_at }),
+        any::<[u64; 4]>().prop_map(|n| {
+            GroupOp::StageLink { job: JobId(n[0]), source: GroupId(n[1]), reserved: ShardId(n[2]), marked_at: n[3] }
+        }),
+        any::<u64>().prop_map(|index| GroupOp::PurgeThrough { index }),
         any::<u64>().prop_map(|below| GroupOp::ForgetJobs { below: JobId(below) }),
         interval().prop_map(|interval| GroupOp::JoinIntervals { interval }),
         any::<(u64, u64, u64, u32)>().prop_map(|(job, epoch, bytes_per_second, duration_ms)| {

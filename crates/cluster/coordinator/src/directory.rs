@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_fsm::moving::MoveStep;
+use drover_fsm::moving::{LinkId, MoveStep};
 use drover_fsm::{decode_move_command, encode_move_facts};
 use drover_raftgroup::Group;
 use drover_types::{Error, GroupId, NodeId, Reason};
@@ -180,6 +180,12 @@ impl GroupDirectory {
                 GroupOp::SumRange { job, armed_at } => {
                     GroupReply::RangeSum(Box::pin(group.base_checksum(job, armed_at)).await?)
                 }
+                GroupOp::StageLink { job, source, reserved, marked_at } => {
+                    let source = self.serving(source)?;
+                    let id = LinkId { job, reserved };
+                    GroupReply::Moved(Box::pin(group.stage_link(&source, id, marked_at, deadline)).await?)
+                }
+                GroupOp::PurgeThrough { index } => GroupReply::Moved(Box::pin(group.purge_for_follower(index)).await),
                 GroupOp::DryRunCatalog { command } => {
                     let (reply, changes) = Box::pin(group.dry_run(command, deadline)).await?;
                     GroupReply::DryRun { reply, changes }

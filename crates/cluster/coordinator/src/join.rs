@@ -48,7 +48,7 @@ impl Coordinator {
         for keyspace in routes.keyspaces().iter().filter(|keyspace| keyspace.state.is_adopting()) {
             // The owned intervals may extend beyond the two routes, but not beyond their shard.
             let mut sides = keyspace.fallback().into_iter().chain(routes.keyspaces().primary(keyspace.id));
-            if !sides.any(|side| routes.intersecting(&side).any(|route| route.shard == pair[0].shard)) {
+            if !sides.any(|side| routes.intersecting(&side).any(|route| route.shares_shard_with(pair[0]))) {
                 continue;
             }
             for route in pair {

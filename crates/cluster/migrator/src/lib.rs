@@ -9,7 +9,8 @@
 //!
 //! The driver fences the range when the projected pause fits the job's budget ([`projection`]). Rows flow from a source
 //! replica, preferably a follower, through this node to the target leader, within the job's rate limit. The versions of
-//! a large range go to every replica of the target as [`tables`] instead.
+//! a large range go to every replica of the target as [`tables`] instead. If the target is empty and on the source's
+//! nodes, its replicas link the source's files, and only the tracked writes are copied.
 //!
 //! If the copy does not catch up with the range's writers, the driver throttles them through a short lease on the
 //! source leader ([`convergence`], [`throttle`]). Jobs beyond the concurrency limit wait ([`admission`]), and a job

@@ -83,6 +83,8 @@ impl Group {
                 () = self.reclaim_loop() => {}
                 () = self.sweep_loop() => {}
                 () = self.table_removal_loop() => {}
+                () = self.link_removal_loop() => {}
+                () = self.mark_expiry_loop() => {}
             }
         }
         .boxed()

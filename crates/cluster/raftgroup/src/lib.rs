@@ -45,6 +45,7 @@ mod leader_watch;
 mod leadership;
 mod linger;
 mod link;
+mod linked_files;
 mod load;
 mod lock_wait;
 mod membership;

@@ -36,9 +36,11 @@ impl Group {
         // Hold the table file before proposing the entry that names it, so that cleanup cannot remove it in between.
         // Followers that lack the file fetch it from the leader.
         let _hold = self.hold_table(&command.step)?;
+        self.check_link(&command)?;
         // Before the first chunk, wait for any proposal of kept history that is in flight. Its list may predate the
         // move and lack a hold on this range, so it must not be applied after the activation.
-        let is_chunk = matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_));
+        let is_chunk =
+            matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_) | MoveStep::ImportLink(_));
         if is_chunk && self.fsm.state().moves.import(command.job).is_some_and(|import| import.armed_at == 0) {
             drop(leadership.wait_for(deadline, self.history_source.lock()).await?);
         }

@@ -206,6 +206,9 @@ pub(crate) fn may_change(request: &v1::GroupRequest) -> bool {
             | Body::Summarize(_)
             | Body::ObserveMove(_)
             | Body::SumRange(_)
+            // These change no replicated state.
+            | Body::StageLink(_)
+            | Body::PurgeThrough(_)
             // Setting a throttle is safe to lose or repeat.
             | Body::SlowWriters(_),
         )

@@ -96,6 +96,7 @@ impl Config {
         let migration = &self.migration;
         MigratorOptions {
             chunk_bytes: usize::try_from(migration.chunk_bytes.0).unwrap_or(usize::MAX),
+            min_link_bytes: migration.min_link_bytes.0,
             share_percent: u32::try_from(migration.share_percent).unwrap_or(u32::MAX),
             streams: usize::try_from(migration.streams).unwrap_or(usize::MAX),
             jobs_at_once: usize::try_from(migration.jobs_at_once).unwrap_or(usize::MAX),

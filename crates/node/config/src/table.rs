@@ -417,6 +417,8 @@ group = 3
         /// shrink, down to 256KiB, while entries are slow.
         /// A larger range moves in table files of eight times this size.
         "chunk_bytes" => chunk_bytes: ByteSize, default "1MiB", range 16 * KIB..=4 * MIB;
+        /// A range of at least this size is linked instead of copied, if its target is an empty group on the same nodes.
+        "min_link_bytes" => min_link_bytes: ByteSize, default "32MiB", range 0..=u64::MAX;
         /// Default copy rate limit of a move; 0 is unlimited.
         "bytes_per_second" => bytes_per_second: ByteSize, default "50MiB", range 0..=u64::MAX;
         /// Duty cycle of a copy, in percent. Lower values favour clients and lengthen the move. Ignored once writes are

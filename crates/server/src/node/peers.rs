@@ -297,6 +297,8 @@ fn disk_use(op: &GroupOp) -> DiskUse {
         GroupOp::MoveStep { .. }
         | GroupOp::ObserveMove { .. }
         | GroupOp::SumRange { .. }
+        | GroupOp::StageLink { .. }
+        | GroupOp::PurgeThrough { .. }
         | GroupOp::ForgetJobs { .. }
         | GroupOp::JoinIntervals { .. }
         | GroupOp::SlowWriters { .. }

@@ -1,6 +1,7 @@
 //! Makes a follower hold every table file that an entry names before it appends the entry.
 //!
-//! A move sends the files ahead, so only a replica that was slow, down or not yet a member fetches one.
+//! A move sends the files ahead, so only a replica that was slow, down or not yet a member fetches one. Linked files
+//! cannot be fetched, so a replica that lacks them asks for a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use drover_rafttypes::TypeConfig;
 use drover_transport::{EndpointError, PeerPool};
 use drover_types::{Error, NodeId};
 use drover_wire::proto::v1;
+use drover_wire::{GroupCall, GroupOp, encode_group_request};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
@@ -57,11 +59,25 @@ impl TableFetcher {
             fetch(id, index.max(first.log_id.index)).await?;
         }
         for entry in &request.entries {
+            if self.group.fsm().lacks_link_of(entry) {
+                return Err(Box::pin(self.ask_for_snapshot(leader, entry.log_id.index)).await);
+            }
             if let Some(id) = self.group.fsm().missing_table(entry) {
                 fetch(id, entry.log_id.index).await?;
             }
         }
         Ok(())
+    }
+
+    /// Asks the leader to purge the entry at `index`, and returns the refusal of that entry.
+    async fn ask_for_snapshot(&self, leader: NodeId, index: u64) -> EndpointError {
+        let op = GroupOp::PurgeThrough { index };
+        let request = encode_group_request(&GroupCall { group: self.group.id(), timeout_ms: 0, pass_on: false, op });
+        // If this fails, the leader sends the entry again, and the replica asks again.
+        drop(self.peers.group_call(leader, request, false, Instant::now() + READ_TIMEOUT).await);
+        EndpointError(format!(
+            "entry {index} was not appended: the replica lacks its linked files, and needs a snapshot"
+        ))
     }
 
     /// Only an entry that commits without this replica leads to a snapshot. If none does, the majority needs it to append.

@@ -143,7 +143,7 @@ impl MergeService {
         if let Some(job) = job_to_follow(map, [left, right], &rows).map_err(refused)? {
             return Ok(Step::Follow(Box::new(job.clone())));
         }
-        if left.shard == right.shard {
+        if left.shares_shard_with(right) {
             return Ok(Step::Join);
         }
         let left_size = self.jobs.size(left.group, &left.interval, deadline).await?;

@@ -41,6 +41,7 @@ impl Cost {
             Command::Move(command) if matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::ImportTable(_)) => {
                 SCAN
             }
+            Command::Move(command) if matches!(command.step, MoveStep::ImportLink(_)) => SCAN,
             Command::Keyspace(KeyspaceStep::Backfill(changes), _) => changes.len() * LOOKUP,
             _ => LOOKUP,
         };

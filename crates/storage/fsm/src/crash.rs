@@ -68,7 +68,7 @@ impl MoveCrash {
     /// Returns the crash points of a step in the source's or the target's log.
     #[inline]
     pub fn of(step: &MoveStep) -> Self {
-        Self(crashes_are_possible().then(|| MoveCrashSite::Entry(move_entry_of(step))))
+        Self(if crashes_are_possible() { move_entry_of(step).map(MoveCrashSite::Entry) } else { None })
     }
 
     /// Returns the crash points of a job event in the catalog.
@@ -103,8 +103,9 @@ impl MoveCrash {
     }
 }
 
-fn move_entry_of(step: &MoveStep) -> MoveEntry {
-    match step {
+/// The steps of a link have crash points of their own, which most moves do not reach.
+fn move_entry_of(step: &MoveStep) -> Option<MoveEntry> {
+    Some(match step {
         MoveStep::PrepareImport { .. } | MoveStep::PrepareMerge { .. } => MoveEntry::PrepareImport,
         MoveStep::ArmMigration { .. } => MoveEntry::Arm,
         MoveStep::ImportChunk(Chunk { close: Some(_), .. }) => MoveEntry::LastChunk,
@@ -115,7 +116,8 @@ fn move_entry_of(step: &MoveStep) -> MoveEntry {
         }
         MoveStep::ImportChunk(Chunk { rows: ChunkRows::Copied { .. }, .. }) => MoveEntry::LaterChunk,
         MoveStep::ImportChunk(Chunk { rows: ChunkRows::Tracked { .. }, .. }) => MoveEntry::ListedChunk,
-        MoveStep::ImportTable(table) => move_entry_of(&MoveStep::ImportChunk(table.span())),
+        MoveStep::ImportTable(table) => return move_entry_of(&MoveStep::ImportChunk(table.span())),
+        MoveStep::MarkLink | MoveStep::ImportLink(_) => return None,
         MoveStep::ApplyWriteFence => MoveEntry::FenceWrites,
         MoveStep::Seal => MoveEntry::Seal,
         MoveStep::ArmReadFence => MoveEntry::FenceReads,
@@ -123,7 +125,7 @@ fn move_entry_of(step: &MoveStep) -> MoveEntry {
         MoveStep::Activate(_) => MoveEntry::Activate,
         MoveStep::Release { .. } => MoveEntry::Release,
         MoveStep::Retire => MoveEntry::Retire,
-    }
+    })
 }
 
 /// Maps an event to its crash mark. Pausing, resuming, adjusting options and recording a pause duration can happen at
@@ -146,6 +148,8 @@ fn mark_of(event: &JobEvent) -> Option<JobMark> {
         JobEvent::StartOver => Some(JobMark::StartOver),
         JobEvent::Fail { .. } => Some(JobMark::Fail),
         JobEvent::Retry => Some(JobMark::Retry),
+        // The crash points of a link surround this event.
+        JobEvent::Linked => None,
         JobEvent::Held(_) | JobEvent::Pause | JobEvent::Resume | JobEvent::Adjust(_) => None,
     }
 }

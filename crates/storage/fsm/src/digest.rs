@@ -132,7 +132,13 @@ impl Shared {
 /// The intervals in which GC may have dropped versions.
 fn scopes(view: &View) -> Vec<DigestScope> {
     let owned = view.state.owned.iter();
-    owned.map(|o| DigestScope { shard: o.shard, interval: o.interval.clone(), safe_point: o.safe_point }).collect()
+    let owned = owned.map(|o| DigestScope { shard: o.shard, interval: o.interval.clone(), safe_point: o.safe_point });
+    // Linked files come from different replicas of the source, which have collected different garbage.
+    let linked = view.state.moves.imports.iter().filter_map(|import| {
+        let safe_point = import.linked_safe_point.filter(|_| guards::on(Guard::LinkedGarbageIgnored))?;
+        Some(DigestScope { shard: import.shard, interval: import.interval.clone(), safe_point })
+    });
+    owned.chain(linked).collect()
 }
 
 #[cfg(test)]

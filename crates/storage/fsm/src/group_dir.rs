@@ -3,11 +3,12 @@
 //! ```text
 //! ACTIVE            format version (1), live store number (0 if there is none yet), XXH3-64 of the preceding text
 //! store-N/          a store; startup removes all but the live one
-//! snapshots/N/      checkpoints being sent; startup removes them all. Nameless scratch files are created beside them
+//! snapshots/N/      checkpoints being sent or linked; startup removes them all. Nameless scratch files lie beside them
 //! tables/           the table files that log entries name; since cluster version 0.4
+//! links/JOB-SHARD/  a closed store that a log entry may install (see `links`); since cluster version 0.9
 //! ```
 //!
-//! The replica installs a received snapshot as `store-(N+1)`, then switches to it by atomically replacing `ACTIVE`. A
+//! The replica installs a snapshot or a link as `store-(N+1)`, then switches to it by atomically replacing `ACTIVE`. A
 //! crash before the rename leaves the old store live, and a crash after it leaves the new one live. Startup removes
 //! nothing until it has verified that the store named in `ACTIVE` exists, so a corrupt or missing `ACTIVE` never
 //! destroys a store.
@@ -28,6 +29,8 @@ const ACTIVE: &str = "ACTIVE";
 const SNAPSHOTS: &str = "snapshots";
 /// The name of the directory of table files, within a replica's directory.
 pub const TABLES: &str = "tables";
+/// The name of the directory of staged links, within a replica's directory.
+pub const LINKS: &str = "links";
 const STORE_PREFIX: &str = "store-";
 const VERSION: &str = "1";
 /// The store number in `ACTIVE` before the first store is created.
@@ -118,6 +121,11 @@ impl GroupDir {
         let home = dir.open_store(FIRST)?;
         dir.activate(FIRST)?;
         Ok((dir, home))
+    }
+
+    /// Returns the environment of the stores.
+    pub fn env(&self) -> &StoreEnv {
+        &self.env
     }
 
     /// Returns an unused path for a checkpoint, on the same file system as the store.

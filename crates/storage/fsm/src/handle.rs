@@ -23,6 +23,7 @@ use crate::digest::DigestCache;
 use crate::durable_imports::DurableImports;
 use crate::error::{ApplyError, ReadError, Severity};
 use crate::group_dir::GroupDir;
+use crate::links::Links;
 use crate::moving::TableChunk;
 use crate::state::GroupState;
 use crate::watch::WatchIndex;
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) dir: GroupDir,
     pub(crate) tables: Arc<TableDir>,
     pub(crate) durable_imports: Mutex<DurableImports>,
+    pub(crate) links: Links,
     pub(crate) cell: StateCell,
     pub(crate) digests: DigestCache,
     pub(crate) compared: Mutex<Compared>,

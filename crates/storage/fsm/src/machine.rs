@@ -25,13 +25,14 @@ use crate::cell::{Current, StateCell};
 use crate::codec::applied::Applied;
 use crate::codec::catalog::row;
 use crate::codec::entry::{Command, TimedWrite};
-use crate::codec::{entry, kept, state, table};
+use crate::codec::{entry, kept, link, state, table};
 use crate::comparison::Compared;
 use crate::cost::{Cost, SHORT_BYTES};
 use crate::crash::{MoveCrash, TxnCrash};
 use crate::digest::DigestCache;
-use crate::group_dir::{GroupDir, StoreHome, TABLES};
+use crate::group_dir::{GroupDir, LINKS, StoreHome, TABLES};
 use crate::handle::{FsmHandle, Shared, blocking, gc_rules};
+use crate::links::Links;
 use crate::omitted::OmittedCommands;
 use crate::ownership::log_writes;
 use crate::state::GroupState;
@@ -62,12 +63,14 @@ impl FsmStateMachine {
     /// If the file system or the store fails, or the directory belongs to another group. Nothing was changed.
     pub fn open(env: StoreEnv, dir: &Path, group: GroupId) -> io::Result<(Self, FsmHandle)> {
         let tables = dir.join(TABLES);
+        let links = dir.join(LINKS);
         let (dir, home) = GroupDir::open(env, dir)?;
         let current = load(group, home)?;
         let shared = Arc::new(Shared {
             group,
             dir,
             tables: Arc::new(TableDir::open(tables)?),
+            links: Links::open(links)?,
             durable_imports: Default::default(),
             digests: DigestCache::default(),
             compared: Compared::load(current.home.store())?.into(),
@@ -119,7 +122,10 @@ impl FsmStateMachine {
             // waits.
             drover_seams::blocking::here(|| store.wait_until_writable())?;
         }
-        let committed = shared.cell.commit_batch(prepared)?;
+        let committed = match prepared.take_link() {
+            Some(id) => shared.commit_link(id, prepared)?,
+            None => shared.cell.commit_batch(prepared)?,
+        };
         // Publish the new state before changing the rules of garbage collection. A read rechecks the published safe
         // point to detect that its rows may have been collected.
         if committed.state.owned != current.state.owned
@@ -127,16 +133,18 @@ impl FsmStateMachine {
             || store.kept() != kept
         {
             store.set_gc(gc_rules(&committed.state));
+            shared.links.drop_ended_marks(&committed.state);
         }
         if pending.entries.iter().any(DecodedEntry::frees_records) {
             shared.cell.due.rescan();
         }
-        // Start digests before the next batch is applied, so that every replica hashes the state at the same index.
+        // Take views before the next batch is applied, so that every replica hashes or links the state at one index.
         for entry in &pending.entries {
             match entry.admitted() {
                 Some(Command::TakeDigest { .. }) => shared.take_digest(entry.log_id.index, shared.cell.view()),
                 Some(Command::DigestSpan(cursor)) => shared.digest_span(entry.log_id.index, cursor.clone()),
                 Some(Command::RecordComparison(comparison)) => shared.note_comparison(comparison),
+                Some(Command::Move(command)) if entry.marks_link() => shared.keep_mark(command.job, entry.log_id.index),
                 _ => {}
             }
         }
@@ -168,8 +176,8 @@ impl FsmStateMachine {
             {
                 let (entry, responder) = item?;
                 // An entry with a table file is a batch of its own. The file is ingested before the batch is written,
-                // so it would otherwise overtake the earlier entries of that batch.
-                if table::named_by(&entry).is_some() {
+                // so it would otherwise overtake the earlier entries of that batch. A link replaces the store.
+                if table::named_by(&entry).is_some() || link::named_by(&entry).is_some() {
                     next = Some(Ok((entry, responder)));
                     break;
                 }
@@ -243,11 +251,12 @@ impl Pending {
         }
     }
 
-    /// Whether the batch is complete. A digest covers the state right after its entry, so that entry ends the batch.
+    /// Whether the batch is complete. A digest or a link covers the state right after its entry, so that ends the batch.
     fn is_closed(&self) -> bool {
         self.entries.len() >= BATCH_ENTRIES
             || self.cost.bytes >= BATCH_BYTES
-            || self.entries.last().is_some_and(DecodedEntry::names_table)
+            || self.entries.last().is_some_and(DecodedEntry::is_applied_alone)
+            || self.entries.last().is_some_and(DecodedEntry::marks_link)
             || self.entries.last().is_some_and(DecodedEntry::takes_digest) && guards::on(Guard::DigestEndsBatch)
     }
 }
@@ -328,17 +337,22 @@ fn install(shared: &Shared, meta: &SnapshotMeta, snapshot: &SnapshotDir) -> io::
     let contained = Applied::decode(shared.group, applied_state.as_deref())?;
     // Validate before switching stores, so that a bad snapshot leaves the live store intact.
     check_snapshot(&live.applied, &contained, meta)?;
-    let home = shared.dir.install(snapshot.path(), &live.home)?;
-    let next = load(shared.group, home)?;
-    *shared.compared.lock() = Compared::load(next.home.store())?;
-    shared.raise_flushed(next.applied.log_id);
+    let next = switch_store(shared, shared.dir.install(snapshot.path(), &live.home)?)?;
     let log_id = next.applied.log_id;
-    let catalog = Arc::clone(&next.catalog);
-    drop(shared.cell.replace(next));
-    shared.publish_catalog(&catalog);
+    shared.publish_catalog(&next.catalog);
     shared.applied.send_replace(log_id);
     tracing::info!(group = %shared.group, snapshot = ?log_id, files, bytes, rows, "snapshot installed");
     Ok(())
+}
+
+/// Makes readers and apply use a store that was just installed. The caller publishes its catalog and applied log id.
+pub(crate) fn switch_store(shared: &Shared, home: Arc<StoreHome>) -> Result<Current, ApplyError> {
+    let next = load(shared.group, home)?;
+    *shared.compared.lock() = Compared::load(next.home.store())?;
+    shared.raise_flushed(next.applied.log_id);
+    shared.links.drop_marks();
+    drop(shared.cell.replace(next.clone()));
+    Ok(next)
 }
 
 /// Refuses a checkpoint that does not match its metadata or would move the replica backwards.

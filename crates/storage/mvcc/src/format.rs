@@ -17,7 +17,7 @@ use crate::install::sync_dir;
 
 /// The format this build writes, and the newest it reads.
 pub(crate) const CURRENT: u32 = 1;
-const FILE: &str = "FORMAT";
+pub(crate) const FILE: &str = "FORMAT";
 const MAGIC: &str = "drover-store ";
 /// RocksDB's pointer to its manifest. Its presence means that a database exists.
 const DATABASE_MARK: &str = "CURRENT";

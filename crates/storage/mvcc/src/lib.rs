@@ -51,6 +51,7 @@ pub mod fuzzing;
 mod gc;
 mod install;
 mod kept;
+mod link;
 mod lock;
 mod marks;
 mod memtables;

@@ -11,6 +11,8 @@
 //!
 //! Retired tags are never reused.
 
+use crate::bounds::PhysicalRange;
+
 /// The store's format version.
 pub(crate) const FORMAT_KEY: &[u8] = &[0x01];
 /// The encoded `drover.storage.v1.AppliedState`.
@@ -25,6 +27,16 @@ pub(crate) const COMPARISON_KEY: &[u8] = &[0x09];
 
 /// Key prefix of the catalog rows.
 pub(crate) const CATALOG_TAG: u8 = 0x04;
+/// Key prefix of the landmarks.
+const LANDMARKS_TAG: u8 = 0x0a;
+
+/// The rows that describe the group. The others describe the store's files: its format and its spans.
+pub(crate) fn control_rows() -> [PhysicalRange; 2] {
+    [
+        PhysicalRange { lower: APPLIED_KEY.to_vec(), upper: Some(SPANS_KEY.to_vec()) },
+        PhysicalRange { lower: COMPARISON_KEY.to_vec(), upper: Some(vec![LANDMARKS_TAG + 1]) },
+    ]
+}
 
 /// The key of a catalog row.
 pub(crate) fn catalog_key(name: &[u8]) -> Vec<u8> {
@@ -46,8 +58,8 @@ impl MetaKey {
     pub(crate) fn to_bytes(self) -> Vec<u8> {
         match self {
             MetaKey::GroupState => vec![0x03],
-            MetaKey::Landmarks => vec![0x0a],
-            MetaKey::LandmarksBefore(index) => [&[0x0a][..], &index.to_be_bytes()].concat(),
+            MetaKey::Landmarks => vec![LANDMARKS_TAG],
+            MetaKey::LandmarksBefore(index) => [&[LANDMARKS_TAG][..], &index.to_be_bytes()].concat(),
         }
     }
 }

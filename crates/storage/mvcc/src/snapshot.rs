@@ -88,7 +88,11 @@ impl StoreSnapshot {
         Ok(Self { kept: Arc::new(kept), ..self })
     }
 
-    fn view<R>(&self, read: impl for<'a> FnOnce(&View<'a>) -> R) -> R {
+    pub(crate) fn store(&self) -> &GroupStore {
+        self.view.borrow_owner()
+    }
+
+    pub(crate) fn view<R>(&self, read: impl for<'a> FnOnce(&View<'a>) -> R) -> R {
         self.view.with_dependent(|_, view| read(view))
     }
 

@@ -84,6 +84,10 @@ fn sum() -> Option<stored::RowSum> {
     Some(stored::RowSum { hash_high: 1, hash_low: 2, rows: 3 })
 }
 
+fn link_mark() -> Option<stored::LinkMark> {
+    Some(stored::LinkMark { index: 8, tracked_rows: 2, change: sum(), highest: 5 })
+}
+
 /// Returns the log commands of a move.
 pub(super) fn commands() -> Vec<stored::command::Body> {
     use stored::import_chunk::Rows;
@@ -124,6 +128,14 @@ pub(super) fn commands() -> Vec<stored::command::Body> {
             highest: 5,
             garbage_from: Some(6),
         }),
+        Step::MarkLink(stored::MarkLink {}),
+        Step::ImportLink(stored::ImportLink {
+            reserved_shard_id: 9,
+            shard_id: 1,
+            armed_at: 7,
+            safe_point: 8,
+            mark: link_mark(),
+        }),
         Step::ApplyWriteFence(stored::ApplyWriteFence {}),
         Step::Seal(stored::SealRange {}),
         Step::ArmReadFence(stored::ArmReadFence {}),
@@ -162,6 +174,7 @@ pub(super) fn with_moves(state: stored::GroupState) -> stored::GroupState {
         fenced_in: 6,
         fenced_at: 10,
         sealed_at: 11,
+        link_mark: link_mark(),
     };
     let stream = |done| Some(stored::CopyStream { cursor: "c".into(), done });
     let import = stored::ImportJob {
@@ -179,6 +192,7 @@ pub(super) fn with_moves(state: stored::GroupState) -> stored::GroupState {
         highest: 12,
         phase: stored::ImportPhase::Closed.into(),
         closed_in: 1,
+        linked_safe_point: Some(8),
     };
     let released = stored::ReleasedInterval { range: range(), group_id: 3, version: 4 };
     stored::GroupState {

@@ -88,7 +88,7 @@ async fn find_damage(cluster: &Cluster, node: u64) {
 }
 
 /// Waits until `count` replicas of the group are new, and nothing is left of the old ones.
-async fn healed(cluster: &Cluster, client: &Client, group: GroupId, count: usize) {
+pub async fn healed(cluster: &Cluster, client: &Client, group: GroupId, count: usize) {
     converged(client, "new replicas", |groups| {
         let replicas = &groups[group.0 as usize - 1].replicas;
         replicas.len() == 3 && replicas.iter().filter(|one| one.replica_id > 3).count() == count

@@ -59,6 +59,7 @@ mod membership;
 mod merges;
 mod move_crashes;
 mod move_failovers;
+mod move_links;
 mod move_scenarios;
 mod move_shapes;
 mod move_tables;

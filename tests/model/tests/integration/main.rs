@@ -11,6 +11,7 @@ mod healing;
 mod history;
 mod identity;
 mod latest;
+mod links;
 mod move_model;
 mod proven;
 mod recovery;

@@ -92,7 +92,8 @@ impl Evaluator<'_> {
         let is_whole = *event == JobEvent::Carve && route.interval == job.interval;
         let own_route = if is_whole { route.id } else { meta.next_route };
         let next_version = CatalogVersion(meta.version.0 + 1);
-        let context = JobContext { now: self.now, next_version, own_route, next_shard: meta.next_shard };
+        let route_shard = route.shard;
+        let context = JobContext { now: self.now, next_version, own_route, route_shard, next_shard: meta.next_shard };
         let Some(next) = job.after(epoch, event, &context)? else {
             return Ok(Decision::Nothing(CatalogReply::Job(Box::new(SplitJob::clone(job)))));
         };

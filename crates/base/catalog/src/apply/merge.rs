@@ -71,7 +71,7 @@ impl Route {
     /// Unless `right` follows it directly, in the same group and shard.
     pub fn merged_with(&self, right: &Route) -> Result<Route, CatalogRefusal> {
         check_adjacent(self, right)?;
-        if (self.group, self.shard) != (right.group, right.shard) && guards::on(Guard::MergeOneShard) {
+        if !self.shares_shard_with(right) && guards::on(Guard::MergeOneShard) {
             return Err(CatalogRefusal::DifferentShards { left: self.id, right: right.id });
         }
         Ok(Route { interval: self.interval.hull(&right.interval), ..self.clone() })

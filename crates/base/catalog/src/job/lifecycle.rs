@@ -16,6 +16,9 @@ pub enum JobEvent {
     Begin,
     /// The source's scan produced this checksum.
     Scanned(BaseChecksum),
+    /// The target has linked the source's files, so the range keeps its shard id and needs no scan. Since cluster
+    /// version 0.9.
+    Linked,
     /// The moving interval gets its own route.
     Carve,
     /// The write fence begins.
@@ -71,6 +74,7 @@ impl JobEvent {
         match self {
             JobEvent::Begin => "begin",
             JobEvent::Scanned(_) => "note its sum",
+            JobEvent::Linked => "note its link",
             JobEvent::Carve => "carve",
             JobEvent::Fence { .. } => "fence",
             JobEvent::Sealed => "copy the rest",
@@ -151,7 +155,11 @@ pub(crate) fn apply(
     match (event, job.phase) {
         (JobEvent::Begin, Planned) => next.phase = Backfill,
         (JobEvent::Scanned(base), Backfill) if next.base != Some(*base) => next.base = Some(*base),
-        (JobEvent::Scanned(_), Backfill) => return Ok(None),
+        (JobEvent::Linked, Backfill) if job.base.is_none() => {
+            next.shard = context.route_shard;
+            next.base = Some(BaseChecksum::OF_LINK);
+        }
+        (JobEvent::Scanned(_) | JobEvent::Linked, Backfill) => return Ok(None),
         (JobEvent::Carve, Backfill) if job.own_route.is_none() => next.own_route = Some(context.own_route),
         (JobEvent::Carve, Backfill) => return Ok(None),
         (JobEvent::Fence { .. }, Backfill) if job.own_route.is_none() => {
@@ -306,6 +314,7 @@ pub(crate) mod tests {
             now: PhysicalMs::new(9).unwrap(),
             next_version: CatalogVersion(7),
             own_route: RouteId(8),
+            route_shard: ShardId(1),
             next_shard: ShardId(10),
         }
     }
@@ -323,6 +332,7 @@ pub(crate) mod tests {
         vec![
             JobEvent::Begin,
             JobEvent::Scanned(BaseChecksum { armed_at: 1, hash: 2, rows: 3 }),
+            JobEvent::Linked,
             JobEvent::Carve,
             JobEvent::Fence { copied: Some(CopyTime { bytes: 4, ms: 5 }) },
             JobEvent::Sealed,
@@ -349,6 +359,7 @@ pub(crate) mod tests {
                     planned     backfill    fence       delta-copy  cutover     handed-over cleanup done  abandoning abandoned failed
     begin           backfill    =           -           -           -           -           -       -     -          -         -
     scanned         -           backfill    -           -           -           -           -       -     -          -         -
+    linked          -           backfill    -           -           -           -           -       -     -          -         -
     carve           -           =           -           -           -           -           -       -     -          -         -
     fence           -           fence       =           -           -           -           -       -     -          -         -
     sealed          -           -           delta-copy  =           -           -           -       -     -          -         -
@@ -368,6 +379,15 @@ pub(crate) mod tests {
     resume          =           =           =           =           =           =           =       -     =          -         =
     adjust          planned     backfill    fence       delta-copy  cutover     cutover     cleanup -     -          -         failed
     ";
+
+    #[test]
+    fn a_linked_job_takes_the_shard_of_its_route_until_it_starts_over() {
+        let linked = send(&job(JobPhase::Backfill), &JobEvent::Linked).unwrap().unwrap();
+        assert!(linked.is_linked() && linked.shard == context().route_shard);
+        assert_eq!(send(&linked, &JobEvent::Linked), Ok(None));
+        let restarted = send(&linked, &JobEvent::StartOver).unwrap().unwrap();
+        assert!(!restarted.is_linked() && restarted.shard == context().next_shard);
+    }
 
     #[test]
     fn all_transitions_match_the_table() {

@@ -9,6 +9,8 @@ pub struct MigratorOptions {
     pub chunk_bytes: usize,
     /// Whether a large range may travel in table files. Without them, every chunk is an entry of the target's log.
     pub uses_tables: bool,
+    /// A range with fewer row bytes is copied, even if its files could be linked.
+    pub min_link_bytes: u64,
     /// Number of chunks that one copy sends concurrently; at least one.
     pub streams: usize,
     /// Maximum row bytes that a source replica scans for one chunk.
@@ -32,6 +34,7 @@ impl Default for MigratorOptions {
         Self {
             chunk_bytes: 1 << 20,
             uses_tables: true,
+            min_link_bytes: super::MIN_LINK_BYTES,
             streams: 1,
             scanned_bytes: 8 << 20,
             share_percent: 50,

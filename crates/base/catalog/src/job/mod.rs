@@ -13,6 +13,7 @@
 //! - Every step is idempotent, so a driver may crash at any point, and two drivers may overlap.
 
 mod lifecycle;
+mod link;
 mod migrator;
 mod options;
 mod progress;
@@ -23,6 +24,7 @@ use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, PhysicalM
 #[cfg(test)]
 pub(crate) use lifecycle::tests::{all_events, terms};
 pub use lifecycle::{JobEvent, JobRefusal};
+pub use link::MIN_LINK_BYTES;
 pub use migrator::MigratorOptions;
 pub use progress::JobProgress;
 pub use step::{Closed, ImportView, JobStep, Observed, SourceView, WaitingFor, next_step};
@@ -167,6 +169,11 @@ pub struct BaseChecksum {
     pub rows: u64,
 }
 
+impl BaseChecksum {
+    /// The base of a linked range, whose checksum covers only the tracked writes. No tracker is armed at index zero.
+    pub const OF_LINK: Self = Self { armed_at: 0, hash: 0, rows: 0 };
+}
+
 /// The timestamp bounds that the new owner starts with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct HandoverTerms {
@@ -198,6 +205,8 @@ pub struct JobContext {
     pub next_version: CatalogVersion,
     /// The route id that the moving interval has after it is carved out.
     pub own_route: RouteId,
+    /// The shard of the route that contains the moving interval.
+    pub route_shard: ShardId,
     /// The next free shard id.
     pub next_shard: ShardId,
 }
@@ -279,7 +288,7 @@ pub struct SplitJob {
     pub starts: u32,
     /// The number of write fences so far.
     pub fences: u32,
-    /// The checksum from the source's scan.
+    /// The checksum from the source's scan, or [`BaseChecksum::OF_LINK`].
     pub base: Option<BaseChecksum>,
     /// The route that covers exactly the moving interval, once it is carved out.
     pub own_route: Option<RouteId>,
@@ -368,10 +377,16 @@ impl SplitJob {
         !self.phase.has_ended() && !self.range_is_free
     }
 
-    /// The adjacent routes whose shard receives the copy. Only a merge has any, since a plain move takes a new shard.
+    /// The adjacent routes whose shard receives the copy. Only a merge has any: other moves start a shard in the target.
     pub fn neighbours<'a>(&self, routes: &'a RouteMap) -> impl Iterator<Item = &'a Route> {
         let after = self.interval.end().as_key().map(|end| routes.route_of(end));
-        routes.route_before(self.interval.start()).into_iter().chain(after).filter(|route| route.shard == self.shard)
+        let adjacent = routes.route_before(self.interval.start()).into_iter().chain(after);
+        adjacent.filter(|route| route.group == self.target && route.shard == self.shard)
+    }
+
+    /// Whether the target has linked the source's files instead of copying its rows.
+    pub fn is_linked(&self) -> bool {
+        self.base == Some(BaseChecksum::OF_LINK)
     }
 
     /// Whether the job keeps other commands from any key of `interval`, in its range or in its neighbours.

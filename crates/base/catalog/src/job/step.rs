@@ -63,6 +63,8 @@ pub enum ImportView {
         records: bool,
         /// The number of the source's tracker entries copied so far.
         tracked: u64,
+        /// Whether the versions and records came from a link of the source's files.
+        linked: bool,
     },
     /// The copy matches the source.
     Closed {
@@ -131,7 +133,7 @@ pub enum JobStep {
     PrepareImport,
     /// Start tracking writes and suspend garbage collection on the source.
     Arm,
-    /// Copy a chunk of versions.
+    /// Copy a chunk of versions. Before the first one, the driver may link the source's files instead.
     CopyVersions,
     /// Copy a chunk of records.
     CopyRecords,
@@ -280,7 +282,11 @@ fn backfill(job: &SplitJob, seen: &Observed) -> JobStep {
         return JobStep::Event(JobEvent::Fence { copied: None });
     }
     let (versions, records, tracked) = match seen.target {
-        ImportView::Open { shard, versions, records, tracked } if shard == job.shard => (versions, records, tracked),
+        // A link has moved the import into the shard of the source's files, and the job must follow.
+        ImportView::Open { linked: true, .. } if job.base.is_none() => return JobStep::Event(JobEvent::Linked),
+        ImportView::Open { shard, versions, records, tracked, .. } if shard == job.shard => {
+            (versions, records, tracked)
+        }
         ImportView::Differs { .. } | ImportView::Open { .. } | ImportView::Closed { .. } | ImportView::Unknown => {
             return start_over(job);
         }
@@ -429,7 +435,7 @@ mod tests {
     }
 
     fn open(versions: bool, records: bool, tracked: u64) -> ImportView {
-        ImportView::Open { shard: SHARD, versions, records, tracked }
+        ImportView::Open { shard: SHARD, versions, records, tracked, linked: false }
     }
 
     fn closed(closed_in: JobEpoch) -> ImportView {
@@ -437,11 +443,23 @@ mod tests {
     }
 
     fn other_shard() -> ImportView {
-        ImportView::Open { shard: ShardId(8), versions: true, records: true, tracked: 10 }
+        ImportView::Open { shard: ShardId(8), versions: true, records: true, tracked: 10, linked: false }
     }
 
     fn is_failure(step: &JobStep) -> bool {
         matches!(step, JobStep::Event(JobEvent::Fail { .. }))
+    }
+
+    #[test]
+    fn a_link_is_recorded_and_replaces_the_backfill_and_the_scan() {
+        let target = ImportView::Open { shard: ShardId(1), versions: true, records: true, tracked: 10, linked: true };
+        let observed = seen(armed(Closed::Open, JobEpoch(0)), target);
+        let before = job(JobPhase::Backfill);
+        assert_eq!(next_step(&before, &observed), JobStep::Event(JobEvent::Linked));
+        let recorded = SplitJob { shard: ShardId(1), base: Some(crate::job::BaseChecksum::OF_LINK), ..before };
+        assert_eq!(next_step(&recorded, &observed), JobStep::Event(JobEvent::Carve));
+        let elsewhere = SplitJob { shard: ShardId(2), ..recorded };
+        assert_eq!(next_step(&elsewhere, &observed), JobStep::Event(JobEvent::StartOver));
     }
 
     /// A job whose backfill is complete and that is ready to fence.

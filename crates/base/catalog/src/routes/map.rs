@@ -1,8 +1,8 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drover_guards::{self as guards, Guard};
-use drover_types::{CatalogVersion, End, GroupId, Interval, RouteId, ShardId, escape};
+use drover_types::{CatalogVersion, End, GroupId, Interval, RouteId, escape};
 
 use super::tiles::Tiles;
 use super::{DeltaError, Route, RouteDelta, delta};
@@ -28,9 +28,6 @@ pub enum RouteMapError {
     /// Two routes have the same id.
     #[error("route id {id} is used twice")]
     Duplicate { id: RouteId },
-    /// Routes of two groups use the same shard.
-    #[error("shard {shard} is used by routes of group {first} and of group {second}; a shard belongs to one group")]
-    Shard { shard: ShardId, first: GroupId, second: GroupId },
 }
 
 /// Routes that tile the route-key space, at one catalog version. Immutable; a clone shares everything.
@@ -96,7 +93,6 @@ impl RouteMap {
     pub fn validate(&self) -> Result<(), RouteMapError> {
         let mut before: Option<&Route> = None;
         let mut ids = BTreeSet::new();
-        let mut shards = BTreeMap::new();
         for route in self.routes() {
             let start = route.interval.start();
             match before {
@@ -106,10 +102,6 @@ impl RouteMap {
             }
             if !ids.insert(route.id) {
                 return Err(RouteMapError::Duplicate { id: route.id });
-            }
-            let first = *shards.entry(route.shard).or_insert(route.group);
-            if first != route.group {
-                return Err(RouteMapError::Shard { shard: route.shard, first, second: route.group });
             }
         }
         match before.map(|last| last.interval.end()) {
@@ -179,6 +171,7 @@ fn seam(left: &Route, right: &Route) -> RouteMapError {
 
 #[cfg(test)]
 mod tests {
+    use drover_types::ShardId;
     use proptest::prelude::*;
 
     use super::super::strategies::{any_change, any_map, delta_of, rebuilt, route, tiled};
@@ -192,15 +185,13 @@ mod tests {
     #[test]
     fn routes_must_tile_the_key_space() {
         type Check = fn(&RouteMapError) -> bool;
-        let foreign = Route { group: GroupId(3), shard: ShardId(1), ..route(2, "m", None) };
-        let bad: [(Vec<Route>, Check); 7] = [
+        let bad: [(Vec<Route>, Check); 6] = [
             (vec![], |e| matches!(e, RouteMapError::Empty)),
             (vec![route(1, "a", None)], |e| matches!(e, RouteMapError::Start { .. })),
             (vec![route(1, "", Some("m"))], |e| matches!(e, RouteMapError::End { .. })),
             (vec![route(1, "", Some("m")), route(2, "n", None)], |e| matches!(e, RouteMapError::Seam { .. })),
             (vec![route(1, "", Some("m")), route(2, "l", None)], |e| matches!(e, RouteMapError::Seam { .. })),
             (vec![route(1, "", Some("m")), route(1, "m", None)], |e| matches!(e, RouteMapError::Duplicate { .. })),
-            (vec![route(1, "", Some("m")), foreign], |e| matches!(e, RouteMapError::Shard { .. })),
         ];
         for (routes, expected) in bad {
             let error = map(routes.clone()).unwrap_err();
@@ -209,6 +200,8 @@ mod tests {
         assert!(map(vec![route(2, "m", None), route(1, "", Some("m"))]).is_ok());
         let halves = vec![route(1, "", Some("m")), Route { shard: ShardId(1), ..route(2, "m", None) }];
         assert!(map(halves).is_ok(), "the halves of a route share its shard");
+        let linked = Route { group: GroupId(3), shard: ShardId(1), ..route(2, "m", None) };
+        assert!(map(vec![route(1, "", Some("m")), linked]).is_ok(), "a linked route keeps its shard id");
     }
 
     #[test]

@@ -9,10 +9,17 @@ pub struct Route {
     pub interval: Interval,
     /// The group that serves the route.
     pub group: GroupId,
-    /// The shard that holds the rows in the group's store.
+    /// The shard that holds the rows in the group's store. Another group may have a shard with the same id.
     pub shard: ShardId,
     /// The operations that a route currently allows.
     pub state: RouteState,
+}
+
+impl Route {
+    /// Whether the rows of both routes are in one shard of one group, so that they can merge without a move.
+    pub fn shares_shard_with(&self, other: &Route) -> bool {
+        self.group == other.group && self.shard == other.shard
+    }
 }
 
 /// The operations that a route currently allows.

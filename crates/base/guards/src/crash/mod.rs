@@ -223,6 +223,18 @@ named! {
         TableReceived: "table.received";
         /// A move's table file is part of the store, but its entry does not count as applied.
         TableIngested: "table.ingested";
+        /// A source has marked a range for a link, and the driver has asked no replica to link it.
+        LinkMarked: "link.marked";
+        /// A replica of the target has linked the range's files into a scratch directory.
+        LinkBuilt: "link.built";
+        /// Every replica of the target has the linked files, but the driver has not proposed their entry.
+        LinkStaged: "link.staged";
+        /// A replica that applies this entry has built its next store, but has not switched to it.
+        LinkSwitching: "link.switching";
+        /// It has switched, but has not published the entry.
+        LinkSwitched: "link.switched";
+        /// The target has applied the entry, but the catalog does not know of the link.
+        LinkImported: "link.imported";
         /// A new node has registered, or has decided to found a cluster, but has not written its identity.
         StartDecided: "start.decided";
         /// A new node has written its identity but has not opened its log.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drover_catalog::job::{BaseChecksum, JobProgress};
-use drover_types::{CatalogVersion, Interval, JobEpoch, JobId, KeyspaceStep, Outcome, WriteOp};
+use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, KeyspaceStep, Outcome, ShardId, WriteOp};
 use drover_wire::{CatalogPart, GroupDigest, GroupOp, GroupReply, RangeFacts};
 
 use super::{Expected, Op};
@@ -55,6 +55,12 @@ pub fn observe_move(job: JobId) -> Op<GroupOp, Bytes> {
 /// The checksum of an outgoing range as of the entry that armed its tracker.
 pub fn sum_range(job: JobId, armed_at: u64) -> Op<GroupOp, BaseChecksum> {
     Op::new(GroupOp::SumRange { job, armed_at }, expected!(read, GroupReply::RangeSum(checksum) => checksum))
+}
+
+/// Makes one replica of a move's target link the range's files, as of the source's entry at `marked_at`.
+pub fn stage_link(job: JobId, source: GroupId, reserved: ShardId, marked_at: u64) -> Op<GroupOp, bool> {
+    let op = GroupOp::StageLink { job, source, reserved, marked_at };
+    Op::new(op, expected!(read, GroupReply::Moved(is_new) => is_new))
 }
 
 /// Applies an encoded move step. Like the operations below, returns whether that changed anything.

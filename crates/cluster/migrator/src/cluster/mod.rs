@@ -14,7 +14,7 @@ use drover_catalog::job::{BaseChecksum, JobEvent, SplitJob};
 use drover_catalog::{CatalogCommandKind, RequestId};
 use drover_coordinator::op::{self, Op};
 use drover_coordinator::{Coordinator, GroupDirectory, Repeat};
-use drover_fsm::moving::{ExportRequest, Exported, ImportJob, MoveFacts};
+use drover_fsm::moving::{ExportRequest, Exported, ImportJob, Link, MoveFacts};
 use drover_fsm::{
     MoveCommand, MoveCrash, decode_exported, decode_import_response, decode_move_facts, encode_export,
     encode_import_request, encode_move_command,
@@ -157,6 +157,22 @@ impl Cluster {
             }
         }
         Err(last)
+    }
+
+    /// Makes the target's replica on `node` link the range's files from that node's replica of the source.
+    pub(crate) async fn stage_link(
+        &self,
+        node: NodeId,
+        job: &SplitJob,
+        link: &Link,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        if node != self.parts.node && !self.parts.peers.is_connected(node) {
+            return Err(Error::definite(Reason::Unavailable, format!("node {node} is not connected")));
+        }
+        let op = op::group::stage_link(job.id, job.source, link.reserved, link.mark.index);
+        let staged = self.parts.coordinator.dispatcher().send_to(node, job.target, op, deadline).boxed().await;
+        staged.map(drop).map_err(|failure| failure.into_error())
     }
 
     /// Streams the moving range in chunks, and returns the exporting node with the stream. If a replica is slow, hedges

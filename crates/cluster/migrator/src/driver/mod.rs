@@ -12,6 +12,7 @@
 mod copy;
 mod fence;
 mod injected_bugs;
+mod link;
 mod observe;
 mod state;
 mod step;

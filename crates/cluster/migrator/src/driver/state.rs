@@ -45,6 +45,8 @@ pub(super) struct DriverState {
     pub(super) chunk_size: Option<ChunkSize>,
     /// The copy's identity (arming index and shard), and the tracked writes that it already covers.
     pub(super) marks: (Option<(u64, ShardId)>, Arc<CopyMarks>),
+    /// Whether this driver has found that the range's files cannot be linked.
+    pub(super) must_copy: bool,
     /// Whether the last round copied table files and failed.
     pub(super) tables_failed: bool,
     /// When commit latency was last probed.

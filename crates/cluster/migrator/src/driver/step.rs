@@ -47,7 +47,11 @@ impl Driver {
                 let target = job.target;
                 self.step(job, job.source, MoveStep::ArmMigration { interval, target }).await?;
             }
-            JobStep::CopyVersions => self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?,
+            JobStep::CopyVersions => {
+                if !self.link(job, observation, state, catalog).boxed().await? {
+                    self.copy(job, observation, Some(RowKind::Version), false, state, catalog).await?;
+                }
+            }
             JobStep::CopyRecords => self.copy(job, observation, Some(RowKind::Record), false, state, catalog).await?,
             JobStep::CopyTracked { close } => self.copy(job, observation, None, close, state, catalog).await?,
             JobStep::Scan => self.checksum_source(job, observation, measures, catalog).await?,

@@ -123,16 +123,21 @@ fn new_rows(args: &Args) -> anyhow::Result<(Arc<Rows>, Interval)> {
 
 /// Returns the group that owns the range and the target of the first move.
 async fn groups(client: &Client, interval: &Interval, to: Option<GroupId>) -> anyhow::Result<[GroupId; 2]> {
-    let (_, source) = route_over(&client.routes().await?, interval)?;
+    let routes = client.routes().await?;
+    let (_, source) = route_over(&routes, interval)?;
+    let is_empty = |group: GroupId| routes.routes.iter().all(|route| route.group_id != group.0);
     let known = client.groups().await?;
     let others = known.iter().map(|group| GroupId(group.group_id)).filter(|group| *group != source);
     let found = match to {
         Some(to) => Some(to).filter(|to| *to != source),
-        None => others.filter(|group| *group != GroupId::DEFAULT).min(),
+        None => others.filter(|group| *group != GroupId::DEFAULT).min_by_key(|group| (is_empty(*group), *group)),
     };
     let other = found.ok_or_else(|| {
         UsageError(format!("the range is in group {source}, and the benchmark needs a different group to move it to"))
     })?;
+    if is_empty(other) && other != GroupId::DEFAULT {
+        notice(&format!("group {other} is empty, so the moves into it may link files, and measure no copy"));
+    }
     Ok([source, other])
 }
 

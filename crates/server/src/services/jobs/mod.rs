@@ -86,6 +86,8 @@ impl Jobs {
         let rows = self.front.coordinator().catalog_rows(all_jobs(), u32::MAX, deadline).await?;
         let shares_node = |job: &SplitJob| members(job.target).iter().any(|node| holders.contains(node));
         let copied = |job: &&SplitJob| match job.phase {
+            // Linked files are already on the disk.
+            _ if job.is_linked() => false,
             JobPhase::Planned | JobPhase::Backfill => true,
             // Other failed jobs must not block a retry.
             JobPhase::Failed => retried.is_none_or(|retried| retried == job.id),

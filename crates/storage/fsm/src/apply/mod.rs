@@ -10,7 +10,7 @@
 //! - A command has no effect unless it was logged in the term that admitted it.
 //! - Batch boundaries change neither effects nor replies.
 //! - The effects, the state and the applied log id are written atomically. Only a table file is ingested ahead of them,
-//!   so its entry is a batch of its own.
+//!   so its entry is a batch of its own. So is a link, which replaces the store.
 
 mod catalog;
 mod control;
@@ -36,7 +36,7 @@ use crate::codec::applied::Applied;
 use crate::codec::entry::Command;
 use crate::codec::state;
 use crate::holders::LockHolders;
-use crate::moving::{MoveStep, TableChunk, note_tracked, tracked_ranges};
+use crate::moving::{LinkId, MoveStep, TableChunk, note_tracked, tracked_ranges};
 use crate::ownership::OwnershipChange;
 use crate::state::GroupState;
 use crate::{ApplyError, landmarks};
@@ -84,6 +84,18 @@ impl DecodedEntry {
             if matches!(command.step, MoveStep::ImportTable(_)))
     }
 
+    /// Whether the entry must be alone in its batch, because it names a table file or a link.
+    pub fn is_applied_alone(&self) -> bool {
+        self.names_table()
+            || matches!(&self.body, Body::Command { command: Command::Move(command), .. }
+                if matches!(command.step, MoveStep::ImportLink(_)))
+    }
+
+    /// Whether the driver must keep a view for a link right after this entry.
+    pub(crate) fn marks_link(&self) -> bool {
+        matches!(self.admitted(), Some(Command::Move(command)) if command.step == MoveStep::MarkLink)
+    }
+
     /// Whether the entry may end a move in a way that lets this group remove the range's records.
     pub(crate) fn frees_records(&self) -> bool {
         matches!(&self.body, Body::Command { command: Command::Move(command), .. }
@@ -108,6 +120,8 @@ pub struct Prepared<'a> {
     pub(crate) batch: Batch<'a>,
     /// The table file to ingest, and the range of its move.
     pub(crate) table: Option<(TableChunk, Interval)>,
+    /// The staged store that replaces the rows.
+    pub(crate) link: Option<LinkId>,
     pub(crate) holders: Arc<LockHolders>,
     /// The state after the batch.
     pub state: GroupState,
@@ -127,13 +141,18 @@ impl Prepared<'_> {
         self.table.take().map(|(table, _)| table.file)
     }
 
+    /// Takes the link that the batch has accepted. The caller must then commit with [`crate::FsmHandle::commit_link`].
+    pub fn take_link(&mut self) -> Option<LinkId> {
+        self.link.take()
+    }
+
     /// Atomically writes the effects, the state and the applied log id.
     ///
     /// # Errors
     /// If RocksDB fails.
     ///
     /// # Panics
-    /// If a table file was not taken.
+    /// If a table file or a link was not taken.
     pub fn commit(self) -> Result<Committed, StoreError> {
         self.commit_after(&mut || ()).map(|(committed, _)| committed)
     }
@@ -144,6 +163,7 @@ impl Prepared<'_> {
         before_write: &mut dyn FnMut(),
     ) -> Result<(Committed, impl Iterator<Item = RecordRow> + use<>), StoreError> {
         assert!(self.table.is_none(), "a table file is ingested before its entry counts as applied");
+        assert!(self.link.is_none(), "a link is committed to another store");
         self.batch.set_lock_count(self.state.locks);
         let records = self.batch.commit_after(before_write)?;
         let Self { state, catalog, applied, replies, .. } = self;
@@ -172,7 +192,7 @@ pub struct Committed {
 /// All errors are fatal, and nothing is written.
 ///
 /// # Panics
-/// If an entry that [names a table](DecodedEntry::names_table) is not alone.
+/// If an entry that [must be alone](DecodedEntry::is_applied_alone) is not.
 pub fn apply_batch<'a>(
     store: &'a GroupStore,
     state: &GroupState,
@@ -193,10 +213,14 @@ pub(crate) fn apply_keeping<'a>(
     kept: &BTreeMap<u64, KeptHistory>,
     holders: Arc<LockHolders>,
 ) -> Result<Prepared<'a>, ApplyError> {
-    assert!(entries.len() == 1 || !entries.iter().any(DecodedEntry::names_table), "a table is a batch of its own");
+    assert!(
+        entries.len() == 1 || !entries.iter().any(DecodedEntry::is_applied_alone),
+        "files are a batch of their own"
+    );
     let mut work = Prepared {
         batch: store.batch(),
         table: None,
+        link: None,
         holders,
         state: state.clone(),
         catalog: Arc::clone(catalog),

@@ -9,7 +9,7 @@ use drover_types::{Interval, JobId, ShardId};
 use super::Prepared;
 use crate::ApplyError;
 use crate::codec::entry::MoveCommand;
-use crate::moving::{MoveStep, MovedRows, Stop, apply_step};
+use crate::moving::{LinkId, MoveStep, MovedRows, Stop, apply_step};
 use crate::ownership::OwnershipChange;
 
 impl MovedRows for Batch<'_> {
@@ -45,13 +45,17 @@ impl MovedRows for Batch<'_> {
 impl Prepared<'_> {
     /// Applies the move step at log index `index`.
     pub(super) fn move_step(&mut self, index: u64, command: &MoveCommand) -> Result<ControlReply, ApplyError> {
-        // Skip the clone for import chunks: they are frequent and never change ownership.
-        let before = (!matches!(command.step, MoveStep::ImportChunk(_))).then(|| self.state.clone());
+        // Skip the clone for the steps that never change ownership. Import chunks are frequent.
+        let before =
+            (!matches!(command.step, MoveStep::ImportChunk(_) | MoveStep::MarkLink)).then(|| self.state.clone());
         match apply_step(&mut self.state, &mut self.batch, index, command) {
             Ok(true) => {
                 if let MoveStep::ImportTable(table) = &command.step {
                     let import = self.state.moves.imports.iter().find(|import| import.job == command.job);
                     self.table = Some((table.clone(), import.expect("an import took the table").interval.clone()));
+                }
+                if let MoveStep::ImportLink(link) = &command.step {
+                    self.link = Some(LinkId { job: command.job, reserved: link.reserved });
                 }
                 if let Some(before) = before {
                     self.changes.extend(OwnershipChange::moved(index, command, &before, &self.state));

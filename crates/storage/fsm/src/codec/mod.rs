@@ -14,6 +14,7 @@ pub mod catalog;
 pub(crate) mod entry;
 pub mod export;
 pub(crate) mod kept;
+pub(crate) mod link;
 pub mod lock;
 pub(crate) mod marker;
 pub mod moving;

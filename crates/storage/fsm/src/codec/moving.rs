@@ -31,6 +31,8 @@ pub fn encode(command: &MoveCommand) -> pb::MoveCommand {
         }
         MoveStep::ImportChunk(chunk) => Step::ImportChunk(encode_chunk(chunk)),
         MoveStep::ImportTable(table) => Step::ImportTable(super::table::encode(table)),
+        MoveStep::MarkLink => Step::MarkLink(pb::MarkLink {}),
+        MoveStep::ImportLink(link) => Step::ImportLink(super::link::encode(link)),
         MoveStep::ApplyWriteFence => Step::ApplyWriteFence(pb::ApplyWriteFence {}),
         MoveStep::Seal => Step::Seal(pb::SealRange {}),
         MoveStep::ArmReadFence => Step::ArmReadFence(pb::ArmReadFence {}),
@@ -87,6 +89,8 @@ pub fn decode(message: pb::MoveCommand) -> Result<MoveCommand, String> {
         }
         Step::ImportChunk(chunk) => MoveStep::ImportChunk(decode_chunk(chunk)?),
         Step::ImportTable(table) => MoveStep::ImportTable(super::table::decode(table)?),
+        Step::MarkLink(pb::MarkLink {}) => MoveStep::MarkLink,
+        Step::ImportLink(link) => MoveStep::ImportLink(super::link::decode(link)?),
         Step::ApplyWriteFence(pb::ApplyWriteFence {}) => MoveStep::ApplyWriteFence,
         Step::Seal(pb::SealRange {}) => MoveStep::Seal,
         Step::ArmReadFence(pb::ArmReadFence {}) => MoveStep::ArmReadFence,
@@ -228,6 +232,7 @@ pub(super) fn encode_source(source: &SourceJob) -> pb::SourceJob {
         fenced_in: source.fenced_in.0,
         fenced_at: source.fenced_at,
         sealed_at: source.sealed_at,
+        link_mark: source.link_mark.map(super::link::encode_mark),
     }
 }
 
@@ -254,6 +259,7 @@ pub(super) fn decode_source(message: pb::SourceJob) -> Result<SourceJob, String>
         fenced_in: JobEpoch(message.fenced_in),
         fenced_at: message.fenced_at,
         sealed_at: message.sealed_at,
+        link_mark: message.link_mark.map(super::link::decode_mark),
     })
 }
 
@@ -279,6 +285,7 @@ pub(super) fn encode_import(import: &ImportJob) -> pb::ImportJob {
         highest: import.highest.raw(),
         phase: phase.into(),
         closed_in: import.closed_in.0,
+        linked_safe_point: import.linked_safe_point.map(Timestamp::raw),
     }
 }
 
@@ -308,6 +315,7 @@ pub(super) fn decode_import(message: pb::ImportJob) -> Result<ImportJob, String>
         highest: Timestamp::from_raw(message.highest),
         phase,
         closed_in: JobEpoch(message.closed_in),
+        linked_safe_point: message.linked_safe_point.map(Timestamp::from_raw),
     })
 }
 

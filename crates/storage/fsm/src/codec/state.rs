@@ -137,6 +137,12 @@ mod tests {
             fenced_in: JobEpoch(n[5]),
             fenced_at: n[0],
             sealed_at: n[1],
+            link_mark: n[2].is_multiple_of(2).then(|| crate::moving::LinkMark {
+                index: n[3],
+                tracked_rows: n[4],
+                change: RowChecksum { hash: u128::from(n[5]), rows: n[0] },
+                highest: ts(n[1]),
+            }),
         }
     }
 
@@ -158,6 +164,7 @@ mod tests {
             highest: ts(n[5]),
             phase: phases[(n[0] % 3) as usize],
             closed_in: JobEpoch(n[1]),
+            linked_safe_point: n[2].is_multiple_of(2).then(|| ts(n[3])),
         }
     }
 

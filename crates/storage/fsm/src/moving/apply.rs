@@ -6,7 +6,7 @@ use drover_mvcc::{RawRow, RowChecksum, Tracking};
 use drover_types::{CatalogVersion, Interval, JobEpoch, JobId, ShardId};
 
 use super::{
-    Activation, Chunk, ChunkRefusal, Fence, ImportJob, ImportPhase, MoveRefusal, MoveStep, Released, SourceJob,
+    Activation, Chunk, ChunkRefusal, Fence, ImportJob, ImportPhase, Link, MoveRefusal, MoveStep, Released, SourceJob,
     TableChunk,
 };
 use crate::codec::entry::MoveCommand;
@@ -65,7 +65,8 @@ impl<E> From<ChunkRefusal> for Stop<E> {
 type Changed<E> = Result<bool, Stop<E>>;
 
 /// Applies the step at log index `index`. Returns whether it changed anything besides the epoch. If it accepts a
-/// [`MoveStep::ImportTable`], the caller must ingest the file.
+/// [`MoveStep::ImportTable`], the caller must ingest the file. After a [`MoveStep::ImportLink`], it must replace
+/// the rows.
 ///
 /// # Errors
 /// If the step is refused, which changes nothing, or the storage fails.
@@ -125,6 +126,10 @@ impl<R: MovedRows> Work<'_, R> {
             }
             MoveStep::ImportChunk(chunk) => self.import_chunk(job, epoch, chunk),
             MoveStep::ImportTable(table) => self.import_table(job, epoch, table),
+            MoveStep::MarkLink => {
+                self.update_source(job, epoch, |work, source| Ok(source.mark_link(index, work.state.max_commit_ts)))
+            }
+            MoveStep::ImportLink(link) => self.import_link(job, epoch, link),
             // Check for locks in the entry that fences, so that no prepare can come in between. A range with locks
             // cannot be sealed yet, because their transactions may still write to it.
             MoveStep::ApplyWriteFence => {
@@ -276,6 +281,24 @@ impl<R: MovedRows> Work<'_, R> {
         import.sum = import.sum.plus(table.rows.checksum);
         import.bytes = import.bytes.saturating_add(table.rows.row_bytes);
         import.highest = import.highest.max(table.rows.highest);
+        self.state.max_commit_ts = self.state.max_commit_ts.max(import.highest);
+        Ok(self.save_import(import, true))
+    }
+
+    /// The linked files replace the whole store, so the group must have no rows. That also makes their shard unused.
+    fn import_link(&mut self, job: JobId, epoch: JobEpoch, link: &Link) -> Changed<R::Error> {
+        let mut import = self.import(job, epoch)?;
+        if import.linked_safe_point.is_some() {
+            return Ok(self.save_import(import, false));
+        }
+        if !import.is_unused(link.reserved) {
+            return Err(MoveRefusal::OutOfOrder { job, phase: "being copied", wanted: "linked" }.into());
+        }
+        let is_empty = self.state.owned.is_empty() && self.state.moves.imports.len() == 1;
+        if !is_empty && guards::on(Guard::LinkIntoEmptyGroup) {
+            return Err(MoveRefusal::NotEmpty { job }.into());
+        }
+        import.take_link(link);
         self.state.max_commit_ts = self.state.max_commit_ts.max(import.highest);
         Ok(self.save_import(import, true))
     }

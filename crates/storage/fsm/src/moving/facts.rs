@@ -86,6 +86,7 @@ fn import_view(retired: bool, import: Option<&ImportJob>) -> ImportView {
                 versions: import.versions.done,
                 records: import.records.done,
                 tracked: import.tracked,
+                linked: import.linked_safe_point.is_some(),
             },
             ImportPhase::Closed => ImportView::Closed { shard: import.shard, closed_in: import.closed_in },
             ImportPhase::Differs => ImportView::Differs { shard: import.shard },

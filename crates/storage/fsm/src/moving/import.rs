@@ -88,6 +88,8 @@ pub struct ImportJob {
     pub phase: ImportPhase,
     /// The epoch that closed the import.
     pub closed_in: JobEpoch,
+    /// If the rows were linked, the safe point up to which the source may have collected garbage in them.
+    pub linked_safe_point: Option<Timestamp>,
 }
 
 /// The reason a chunk was refused. Nothing was changed.
@@ -132,6 +134,7 @@ impl ImportJob {
             highest: Timestamp::ZERO,
             phase: ImportPhase::Open,
             closed_in: JobEpoch(0),
+            linked_safe_point: None,
         }
     }
 

@@ -10,6 +10,7 @@ mod apply;
 mod export;
 mod facts;
 mod import;
+mod link;
 mod source;
 mod step;
 
@@ -21,6 +22,7 @@ use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId};
 pub use export::{ExportRequest, ExportRows, Exported};
 pub use facts::{MoveFacts, SourceFacts};
 pub use import::{ChunkRefusal, ImportJob, ImportPhase, Stream};
+pub use link::{Link, LinkId, LinkMark};
 pub use source::{Fence, SourceJob};
 pub use step::{Activation, Chunk, ChunkRows, MoveStep, TableChunk};
 
@@ -83,6 +85,9 @@ pub enum MoveRefusal {
     /// The group already owns all or part of the interval to import.
     #[error("all or part of {interval} is already owned by this group")]
     Owned { interval: String },
+    /// A link would replace rows that the group needs.
+    #[error("job {job} cannot link files into this group, which has other ranges")]
+    NotEmpty { job: JobId },
     /// The group has not applied its initial grant yet.
     #[error("this group has not applied its initial grant yet")]
     NotFounded,

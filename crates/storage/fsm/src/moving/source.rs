@@ -4,7 +4,7 @@ use drover_guards::{self as guards, Guard};
 use drover_mvcc::{RowChecksum, Tracking};
 use drover_types::{GroupId, Interval, JobEpoch, JobId, ShardId, Timestamp};
 
-use super::{MoveRefusal, advance_epoch};
+use super::{LinkMark, MoveRefusal, advance_epoch};
 
 /// The fence level of a range. Each level includes the restrictions of the previous ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,6 +62,8 @@ pub struct SourceJob {
     pub fenced_at: u64,
     /// The log index after which the range no longer changes. Zero until it is sealed.
     pub sealed_at: u64,
+    /// Set once the range has been marked for a link.
+    pub link_mark: Option<LinkMark>,
 }
 
 impl SourceJob {
@@ -83,7 +85,15 @@ impl SourceJob {
             fenced_in: JobEpoch(0),
             fenced_at: 0,
             sealed_at: 0,
+            link_mark: None,
         }
+    }
+
+    /// Marks the range for a link at log index `index`, unless it has a mark. Returns whether anything changed.
+    pub(crate) fn mark_link(&mut self, index: u64, highest: Timestamp) -> bool {
+        let is_first = self.link_mark.is_none();
+        self.link_mark.get_or_insert(LinkMark { index, tracked_rows: self.tracked_rows, change: self.change, highest });
+        is_first
     }
 
     /// Returns the tracker state to pass to the store.

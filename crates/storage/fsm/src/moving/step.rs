@@ -6,7 +6,7 @@ use drover_catalog::job::SplitJob;
 use drover_mvcc::{RawRow, RowChecksum, RowKind, TableId, TableSummary};
 use drover_types::{CatalogVersion, GroupId, Interval, RouteId, ShardId, Timestamp};
 
-use super::Stream;
+use super::{Link, Stream};
 
 /// One step of a move. Every step is safe to repeat.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -35,6 +35,11 @@ pub enum MoveStep {
     Retire,
     /// Target: imports one chunk of the copy from a table file. Since cluster version 0.4.
     ImportTable(TableChunk),
+    /// Source: marks the entry whose rows a link will have. A job has one mark. Since cluster version 0.9.
+    MarkLink,
+    /// Target: replaces the store of an empty group with linked files, in place of all versions and records. Since
+    /// cluster version 0.9.
+    ImportLink(Link),
 }
 
 impl MoveStep {
@@ -57,6 +62,8 @@ impl MoveStep {
             MoveStep::ArmMigration { .. } => "arm-migration",
             MoveStep::ImportChunk(_) => "import-chunk",
             MoveStep::ImportTable(_) => "import-table",
+            MoveStep::MarkLink => "mark-link",
+            MoveStep::ImportLink(_) => "import-link",
             MoveStep::ApplyWriteFence => "apply-write-fence",
             MoveStep::Seal => "seal",
             MoveStep::ArmReadFence => "arm-read-fence",

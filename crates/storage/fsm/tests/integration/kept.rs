@@ -1,6 +1,6 @@
 //! History that is kept below the safe point.
 
-use drover_fsm::moving::{Activation, ExportRequest, ExportRows, MoveStep};
+use drover_fsm::moving::{Activation, ExportRequest, ExportRows, LinkId, MoveStep};
 use drover_fsm::{At, Command, MoveCommand, ReadError, ReadOutcome};
 use drover_mvcc::{CopyMarks, Digest, ExportBudget, KeptHistory, RowKind};
 use drover_rafttypes::{Entry, Payload};
@@ -150,4 +150,37 @@ async fn history_moves_with_its_range() {
     target.command(Command::Write(TIMES.map(|time| at(time, put("b", "v"))).into())).await;
     target.keeping(Command::JoinIntervals(interval("a", "e")), Some(("a", 10))).await;
     assert_eq!((target.handle.state().owned.len(), target.oldest(["b", "c", "d"])), (1, [10, 40, 20]));
+}
+
+#[tokio::test]
+async fn history_is_linked_with_its_range() {
+    let dirs = [(); 2].map(|()| tempdir().unwrap());
+    let mut source = Machine::with_history(&dirs[0]).await;
+    let mut target = Machine::open(&env(), dirs[1].path());
+    let reserved = ShardId(9);
+    target.command(Command::GrantRange(Vec::new())).await;
+    target.move_step(MoveStep::PrepareImport { interval: interval("c", "e"), shard: reserved, source: GROUP }).await;
+    source.move_step(arm()).await;
+    source.move_step(MoveStep::MarkLink).await;
+    target.handle.stage_link(&source.handle, LinkId { job: JOB, reserved }).await.unwrap();
+    let link = source.handle.state().moves.source(JOB).unwrap().link(reserved).unwrap();
+    target.move_step(MoveStep::ImportLink(link)).await;
+    assert!(target.handle.store().kept().is_empty(), "the source's list stays behind");
+
+    let rows = ExportRows::Tracked { from: 0, sealed_at: None, marks: CopyMarks::default().into() };
+    let budget = ExportBudget { bytes: usize::MAX, scanned_bytes: usize::MAX };
+    let request = ExportRequest { group: GROUP, job: JOB, armed_at: link.armed_at, rows, budget };
+    let mut exported = source.handle.move_view().unwrap().exported(&request).unwrap();
+    exported.chunk.close = Some(exported.change);
+    target.move_step(MoveStep::ImportChunk(exported.chunk)).await;
+    let terms = Activation {
+        route: RouteId(2),
+        acquired_version: CatalogVersion(1),
+        floor_ts: ts(40),
+        history_start: ts(40),
+        txn_horizon: ts(40),
+        record_horizon: ts(40),
+    };
+    target.move_step(MoveStep::Activate(terms)).await;
+    assert_eq!(target.oldest(["c", "d"]), [40, 20]);
 }

@@ -11,6 +11,7 @@ mod durability;
 mod footprint;
 mod growth;
 mod kill;
+mod link;
 mod memtables;
 mod moving;
 mod pace;

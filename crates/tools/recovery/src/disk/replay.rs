@@ -12,8 +12,10 @@ use drover_catalog::Catalog;
 use drover_datadir::durable::create_dir_all;
 use drover_datadir::offline::{self, GROUPS, RAFTLOG, REVERTED};
 use drover_datadir::untrusted::{Cause, Untrusted};
-use drover_fsm::{Applied, ApplyError, DecodedEntry, FsmStateMachine, GroupState, TABLES, apply_batch};
-use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError, TableDir};
+use drover_fsm::{
+    Applied, ApplyError, DecodedEntry, FsmHandle, FsmStateMachine, GroupState, LINKS, TABLES, apply_batch,
+};
+use drover_mvcc::{GcRules, GroupStore, StoreEnv, StoreEnvOptions, StoreError, inspect_checkpoint};
 use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_types::{GroupId, ReplicaId};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -29,7 +31,8 @@ const LOG_COPY: &str = "old-raftlog";
 pub struct Replayed {
     pub store: Arc<GroupStore>,
     env: StoreEnv,
-    tables: Arc<TableDir>,
+    /// Only for its files. The replay does not publish its state there.
+    fsm: FsmHandle,
     pub state: Arc<GroupState>,
     pub catalog: Arc<Catalog>,
     pub applied: Applied,
@@ -49,16 +52,31 @@ impl Replayed {
     }
 
     pub fn apply(&mut self, entries: &[DecodedEntry]) -> Result<(), ApplyError> {
-        for batch in entries.chunk_by(|one, next| !one.names_table() && !next.names_table()) {
-            let mut prepared = apply_batch(&self.store, &self.state, &self.catalog, &self.applied, batch)?;
-            if let Some(table) = prepared.take_table() {
-                self.tables.ingest(table, &self.store)?;
-            }
-            let committed = prepared.commit()?;
-            self.state = committed.state;
-            self.catalog = committed.catalog;
-            self.applied = committed.applied;
+        let fsm = self.fsm.clone();
+        for batch in entries.chunk_by(|one, next| !one.is_applied_alone() && !next.is_applied_alone()) {
+            // If a link replaces the store, the old one is removed when this call returns.
+            fsm.with_store(|store| self.apply_to(store, batch))?;
         }
+        Ok(())
+    }
+
+    fn apply_to(&mut self, store: &GroupStore, batch: &[DecodedEntry]) -> Result<(), ApplyError> {
+        let mut prepared = apply_batch(store, &self.state, &self.catalog, &self.applied, batch)?;
+        if let Some(table) = prepared.take_table() {
+            self.fsm.tables().ingest(table, store)?;
+        }
+        let committed = match prepared.take_link() {
+            Some(id) => {
+                // As with the store itself, corrupt files must not become the source of all other replicas.
+                inspect_checkpoint(&self.fsm.link_path(id))?;
+                self.fsm.commit_link(id, prepared)?
+            }
+            None => prepared.commit()?,
+        };
+        self.store = self.fsm.store();
+        self.state = committed.state;
+        self.catalog = committed.catalog;
+        self.applied = committed.applied;
         Ok(())
     }
 }
@@ -154,13 +172,15 @@ impl Replayer {
         self.open_copy(group)
     }
 
-    /// Like [`Self::empty`], but keeps the table files, which belong to the log.
+    /// Like [`Self::empty`], but keeps the table files and the linked files, which belong to the log.
     fn without_store(&mut self, group: GroupId) -> io::Result<Replayed> {
         files::remove(&self.copy_of(group))?;
-        let tables = self.root.join(GROUPS).join(group.to_string()).join(TABLES);
-        if tables.is_dir() {
-            let copied = files::checkpoint(&tables, &self.copy_of(group).join(TABLES));
-            self.tolerate(Some(group), &format!("the table files of group {group} are unusable"), copied)?;
+        for name in [TABLES, LINKS] {
+            let dir = self.root.join(GROUPS).join(group.to_string()).join(name);
+            if dir.is_dir() {
+                let copied = files::checkpoint(&dir, &self.copy_of(group).join(name));
+                self.tolerate(Some(group), &format!("the table files of group {group} are unusable"), copied)?;
+            }
         }
         self.open_copy(group)
     }
@@ -177,8 +197,7 @@ impl Replayer {
         store.snapshot().digest(&[], &[]).map_err(io::Error::other)?;
         let applied = Applied::decode(group, store.durable_applied_state().as_deref())?;
         let env = self.env.clone();
-        let tables = Arc::clone(fsm.tables());
-        Ok(Replayed { store, env, tables, state, catalog, applied, complete: false, diverged: false })
+        Ok(Replayed { store, env, fsm, state, catalog, applied, complete: false, diverged: false })
     }
 
     /// Records damage as a fault, and passes on other errors.

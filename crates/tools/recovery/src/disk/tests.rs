@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use drover_datadir::DataDir;
 use drover_datadir::untrusted::{Cause, Untrusted};
-use drover_fsm::moving::{MoveStep, Stream, TableChunk};
-use drover_fsm::{Command, Grant, MoveCommand, TABLES, TimedWrite};
-use drover_mvcc::{ExportBudget, RowKind, TableBuilder, TableDir};
+use drover_fsm::moving::{Link, LinkMark, MoveStep, Stream, TableChunk};
+use drover_fsm::{Command, Grant, LINKS, MoveCommand, TABLES, TimedWrite};
+use drover_mvcc::{ExportBudget, RowChecksum, RowKind, StoreEnv, StoreEnvOptions, TableBuilder, TableDir, Tracking};
 use drover_raftlog::{LogDir, LogOptions, NodeLog};
 use drover_rafttypes::{Entry, Membership, Node, Payload, decode_log_id};
 use drover_types::{
@@ -183,6 +183,37 @@ fn a_replay_ingests_a_table_file_or_stops_before_its_entry() {
     assert_eq!(replayed(), (2, true, rows.clone()));
     fs::write(dir.join("ACTIVE"), "damaged").unwrap();
     assert_eq!(replayed(), (2, true, rows), "the log and its files replace a lost store");
+}
+
+#[test]
+fn a_replay_installs_linked_files_or_stops_before_their_entry() {
+    let job = JobId(1);
+    let shard = ShardId(1);
+    let reserved = ShardId(9);
+    let change = RowChecksum::default();
+    let mark = LinkMark { index: 4, tracked_rows: 0, change, highest: at(90_000) };
+    let link = Link { reserved, shard, armed_at: 3, safe_point: Timestamp::ZERO, mark };
+    let prepare = MoveStep::PrepareImport { interval: Interval::all(), shard: reserved, source: GroupId(3) };
+    let steps = [prepare, MoveStep::ImportLink(link), MoveStep::Clear];
+    let steps = steps.map(|step| Command::Move(Box::new(MoveCommand { job, epoch: JobEpoch(1), step })));
+    let target = node_with_log(log_of([Command::GrantRange(Vec::new())].into_iter().chain(steps).map(normal)));
+    let replayed = || {
+        let replica = open(target.path(), GROUP);
+        let has_row = replica.store.snapshot().newest(shard, &LogicalKey::plain("a")).unwrap().is_some();
+        (replica.position().unwrap().index, replica.complete, has_row)
+    };
+    assert_eq!(replayed(), (1, false, false));
+
+    let dir = target.path().join(offline::GROUPS).join(GROUP.to_string());
+    fs::create_dir_all(dir.join(LINKS)).unwrap();
+    let source = stopped_node();
+    let snapshot = open(source.path(), GROUP).store.snapshot();
+    let tracking = Tracking { job, shard, interval: Interval::all(), rows: 0, bytes: 0, change };
+    let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
+    env.link_range(&snapshot, &tracking, &dir.join(LINKS).join("1-9")).unwrap();
+    assert_eq!(replayed(), (3, true, true));
+    fs::write(dir.join("ACTIVE"), "damaged").unwrap();
+    assert_eq!(replayed(), (3, true, true), "the log and its files replace a lost store");
 }
 
 #[test]

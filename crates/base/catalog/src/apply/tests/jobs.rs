@@ -118,6 +118,26 @@ fn a_job_carves_fences_and_reassigns_its_route() {
 }
 
 #[test]
+fn a_linked_route_keeps_its_shard_id_and_holds_no_neighbour() {
+    let mut world = World::stable();
+    world.moving("c", "f");
+    for quiet in [JobEvent::Begin, JobEvent::Linked] {
+        world.job(event(1, 1, quiet));
+    }
+    let job = world.job(event(1, 1, JobEvent::Carve));
+    assert_eq!(job.shard, ShardId(1));
+    assert_eq!(job.neighbours(world.catalog.routes().unwrap()).count(), 0);
+    for step in [JobEvent::Fence { copied: None }, JobEvent::Sealed, JobEvent::CutOver, JobEvent::HandOver(terms())] {
+        world.job(event(1, 1, step));
+    }
+    assert_eq!(world.route_at("b"), (1, 2, 1, RouteState::Active));
+    assert_eq!(world.route_at("d"), (3, 1, 1, RouteState::Active));
+    let routes = world.catalog.routes().unwrap();
+    let merged = routes.route_of(b"b").merged_with(routes.route_of(b"d"));
+    assert_matches!(merged, Err(CatalogRefusal::DifferentShards { .. }));
+}
+
+#[test]
 fn carving_a_whole_route_keeps_its_id_and_version() {
     let mut world = World::stable();
     let whole = interval("m", None);

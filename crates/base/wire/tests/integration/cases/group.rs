@@ -120,6 +120,11 @@ fn others() -> Vec<Case> {
         call("GroupRequest/move_step", GroupOp::MoveStep { command: "m".into() }),
         call("GroupRequest/observe_move", GroupOp::ObserveMove { job: JobId(300) }),
         call("GroupRequest/sum_range", GroupOp::SumRange { job: JobId(300), armed_at: 400 }),
+        call(
+            "GroupRequest/stage_link",
+            GroupOp::StageLink { job: JobId(300), source: GroupId(3), reserved: ShardId(9), marked_at: 400 },
+        ),
+        call("GroupRequest/purge_through", GroupOp::PurgeThrough { index: 400 }),
         call("GroupRequest/forget_jobs", GroupOp::ForgetJobs { below: JobId(300) }),
         call("GroupRequest/join_intervals", GroupOp::JoinIntervals { interval: Interval::all() }),
         call("GroupRequest/slow_writers", {

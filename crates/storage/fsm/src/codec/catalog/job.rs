@@ -42,6 +42,7 @@ pub(super) fn encode_event(job: JobId, epoch: Option<JobEpoch>, event: &JobEvent
     let event = match event {
         JobEvent::Begin => simple(Simple::Begin),
         JobEvent::Scanned(base) => Event::Scanned(encode_base_checksum(base)),
+        JobEvent::Linked => simple(Simple::Linked),
         JobEvent::Carve => simple(Simple::Carve),
         JobEvent::Fence { .. } => simple(Simple::Fence),
         JobEvent::Sealed => simple(Simple::Sealed),
@@ -83,6 +84,7 @@ pub(super) fn decode_event(command: pb::JobEventCommand) -> Result<CatalogComman
         }),
         Event::Simple(raw) => match Simple::try_from(raw) {
             Ok(Simple::Begin) => JobEvent::Begin,
+            Ok(Simple::Linked) => JobEvent::Linked,
             Ok(Simple::Carve) => JobEvent::Carve,
             Ok(Simple::Fence) => JobEvent::Fence { copied: command.copied.as_ref().map(decode_copy_time) },
             Ok(Simple::Sealed) => JobEvent::Sealed,

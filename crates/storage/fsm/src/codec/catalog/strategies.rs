@@ -254,6 +254,7 @@ fn any_event() -> impl Strategy<Value = JobEvent> {
             JobEvent::Retry,
             JobEvent::Abandon,
             JobEvent::Freed,
+            JobEvent::Linked,
             JobEvent::Abandoned,
             JobEvent::Pause,
             JobEvent::Resume,

@@ -1,6 +1,7 @@
 //! Tests each step of a range move, in and out of order, with concurrent writes.
 
 mod keyspace;
+mod links;
 mod merge;
 mod random;
 mod range;

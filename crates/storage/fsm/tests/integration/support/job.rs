@@ -106,6 +106,7 @@ impl Driver {
             now: PhysicalMs::new(self.now).unwrap(),
             next_version: CatalogVersion(self.version + 1),
             own_route: RouteId(8),
+            route_shard: ShardId(1),
             next_shard: ShardId(self.next_shard),
         };
         if let Some(next) = self.job.after(epoch, &event, &around)? {

@@ -1,0 +1,54 @@
+//! Decides whether a move can link the source's files into the target, instead of copying rows.
+
+use std::collections::BTreeSet;
+
+use drover_types::{GroupId, NodeId};
+
+use super::SplitJob;
+use crate::{Catalog, features};
+
+/// The default of [`super::MigratorOptions::min_link_bytes`]. A smaller range is copied in about a second. It also lies
+/// mostly in files that it shares with other ranges, so the target would soon rewrite them.
+pub const MIN_LINK_BYTES: u64 = 32 << 20;
+
+impl Catalog {
+    /// Returns the nodes on which a range of `source` can be linked into `target`. Ignores the groups' jobs.
+    ///
+    /// # Errors
+    /// Why the range must be copied.
+    pub fn nodes_to_link(&self, source: GroupId, target: GroupId) -> Result<BTreeSet<NodeId>, &'static str> {
+        if !self.at_least(features::LINKED_MOVES) {
+            return Err("the cluster version is below 0.9");
+        }
+        if target == GroupId::DEFAULT || self.routes().is_none_or(|routes| routes.of_group(target).next().is_some()) {
+            return Err("the target is not empty");
+        }
+        let (source, target) = self.group(source).zip(self.group(target)).ok_or("a group was removed")?;
+        let nodes = target.active();
+        if nodes.len() < target.replicas.len() {
+            return Err("the target's replicas are changing");
+        }
+        if !nodes.is_subset(&source.active()) {
+            return Err("the target has a replica on a node without one of the source");
+        }
+        Ok(nodes)
+    }
+}
+
+impl SplitJob {
+    /// Like [`Catalog::nodes_to_link`], for this job.
+    ///
+    /// # Errors
+    /// Why the range must be copied.
+    pub fn nodes_to_link(&self, catalog: &Catalog) -> Result<BTreeSet<NodeId>, &'static str> {
+        // A link may be what went wrong. A replica also tells unused files by the job's first import.
+        if self.starts > 1 {
+            return Err("the job has started again");
+        }
+        let mut others = catalog.jobs().filter(|other| other.id != self.id && !other.phase.has_ended());
+        if others.any(|other| other.groups().contains(&self.target)) {
+            return Err("the target has another job");
+        }
+        catalog.nodes_to_link(self.source, self.target)
+    }
+}
