@@ -61,7 +61,8 @@ impl<'a> Round<'a> {
                 if !group.is_lost() && !source.is_lost() {
                     round.budget.add_move(source, group);
                 }
-                let route = source.routes.iter().find(|route| route.interval.covers(&job.interval));
+                // Linked files are already on the disk.
+                let route = source.routes.iter().find(|route| route.interval.covers(&job.interval) && !job.is_linked());
                 round.reserve(group, route.and_then(|route| source.route_bytes(route).ok()).unwrap_or(0));
             }
         }

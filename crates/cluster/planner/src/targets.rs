@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytesize::ByteSize;
-use drover_catalog::{GroupState, PolicySetting, Route};
+use drover_catalog::job::MIN_LINK_BYTES;
+use drover_catalog::{GroupState, PolicySetting, Route, features};
 use drover_types::{GroupId, NodeId};
 
 use crate::cluster::{Group, Node, UNLISTED};
@@ -15,6 +16,9 @@ use crate::{Rule, Step};
 const SHOWN: usize = 5;
 /// The Raft log limit of a node that does not report its own.
 const DEFAULT_LOG_BYTES: u64 = 1 << 30;
+/// A link adds no data to a node, so it needs no margin on the disk, like the changes of this rule. A copy must still
+/// fit, because a failed link falls back to one.
+const LINK_RULE: Rule = Rule::Replicas;
 
 /// Why a node is no target. Completes a sentence that starts with the node.
 pub(crate) type Rejection = &'static str;
@@ -183,6 +187,21 @@ impl<'a> Round<'a> {
         Err(format!("too few nodes can take a new group ({} of {least}): {why}", chosen.len()))
     }
 
+    /// Whether a new group on the nodes of `source` could link `bytes` of it.
+    pub fn can_link_in_place(&self, source: &Group, bytes: u64) -> bool {
+        let fits = |node: &NodeId| self.check_first_node(self.cluster.node(*node), bytes, LINK_RULE).is_ok();
+        self.cluster.catalog.at_least(features::LINKED_MOVES)
+            && bytes >= MIN_LINK_BYTES
+            && !source.is_changing()
+            && source.live_voters() == source.members.len()
+            && source.members.iter().all(fits)
+    }
+
+    /// Whether a move of `bytes` would link the source's files instead of copying rows.
+    pub fn links(&self, source: &Group, target: &Group, bytes: u64) -> bool {
+        bytes >= MIN_LINK_BYTES && target.is_empty() && self.cluster.catalog.nodes_to_link(source.id, target.id).is_ok()
+    }
+
     /// The founder becomes the first leader, so it is the node that leads least in the best zone for leaders.
     pub fn choose_founder(&self, nodes: &BTreeSet<NodeId>) -> Result<NodeId, String> {
         let nodes = nodes.iter().map(|node| self.cluster.node(*node));
@@ -211,6 +230,7 @@ impl<'a> Round<'a> {
         {
             return Err(format!("group {id} spans fewer zones than group {}", source.id));
         }
+        let rule = if self.links(source, target, bytes) { rule.min(LINK_RULE) } else { rule };
         // A lost node must not block an operator's request.
         let nodes = target.members.iter().map(|node| cluster.node(*node));
         for node in nodes.filter(|node| is_optional || node.status.is_some()) {

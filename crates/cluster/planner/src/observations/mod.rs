@@ -354,7 +354,7 @@ impl Observations {
         };
         let apply: u64 = [left, right].iter().filter_map(|route| self.groups.get(&route.group)?.apply.percent).sum();
         let is_busy = percent >= SPARE_PERCENT || apply >= APPLY_SPARE_PERCENT;
-        left.shard != right.shard && is_busy && (matters(left) || matters(right))
+        !left.shares_shard_with(right) && is_busy && (matters(left) || matters(right))
     }
 
     fn figures(&self, route: &Route) -> Figures {

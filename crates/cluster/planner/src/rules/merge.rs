@@ -34,7 +34,7 @@ fn merge_routes(round: &mut Round) {
     };
     let mut pairs: Vec<_> = map.routes().zip(map.routes().skip(1)).filter(is_due).collect();
     // The pairs with the fewest steps left come first, and a route that has reached one neighbour stays with it.
-    pairs.sort_by_key(|(left, right)| (left.shard != right.shard, left.group == right.group));
+    pairs.sort_by_key(|(left, right)| (!left.shares_shard_with(right), left.group == right.group));
     let mut taken = BTreeSet::new();
     for (left, right) in pairs {
         if taken.contains(&left.id) || taken.contains(&right.id) {
@@ -45,7 +45,7 @@ fn merge_routes(round: &mut Round) {
             if figures(cluster, left).bytes < figures(cluster, right).bytes { (left, right) } else { (right, left) };
         let proposal = if together.are_below(MERGE_PERCENT, Limits::of(cluster.policy)) != Some(true) {
             Err("waiting for statistics".to_owned())
-        } else if left.shard == right.shard {
+        } else if left.shares_shard_with(right) {
             join(round, left, right)
         } else if left.group == right.group {
             detour(round, small)
@@ -53,7 +53,7 @@ fn merge_routes(round: &mut Round) {
             approach(round, small, large).or_else(|why| approach(round, large, small).map_err(|_| why))
         };
         let need = format!("routes {} and {} have stayed small and idle ({together})", left.id, right.id);
-        if round.propose(Rule::Merge, Subject::Route(right.id), need, proposal) || left.shard == right.shard {
+        if round.propose(Rule::Merge, Subject::Route(right.id), need, proposal) || left.shares_shard_with(right) {
             taken.extend([left.id, right.id]);
         }
     }

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use drover_catalog::{GroupState, PolicySetting};
 use drover_types::GroupId;
 
+use super::split::check_not_awaited;
 use super::spread::can_relocate;
 use crate::cluster::{Cluster, Group, Node, Zone};
 use crate::cpu::Cpu;
@@ -76,8 +77,9 @@ fn relocation(round: &Round, donor: &Node, receivers: &[&Node]) -> Option<Propos
     let cluster = round.cluster;
     let is_candidate =
         |group: &&Group| group.id != GroupId::DEFAULT && cluster.manages(group) && group.members.contains(&donor.id);
+    let check = |group: &Group| check_ready(round, group).and_then(|()| check_not_awaited(round, group));
     let mut groups: Vec<_> = (cluster.groups_on(donor).filter(is_candidate))
-        .map(|group| (group, cluster.zones(&group.members, Some(donor.id)), check_ready(round, group)))
+        .map(|group| (group, cluster.zones(&group.members, Some(donor.id)), check(group)))
         .collect();
     groups.sort_by_key(|(group, _, ready)| {
         (ready.is_err(), group.routes.is_empty(), group.leader == Some(donor.id), group.record.state_bytes)

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use bytesize::ByteSize;
-use drover_catalog::{GroupState, PolicySetting};
+use drover_catalog::{GroupState, PolicySetting, features};
 use drover_types::NodeId;
 
 use super::piece::{self, Piece};
@@ -129,7 +129,9 @@ fn place(round: &Round, source: &Group, piece: Piece) -> Result<Proposal, String
             cluster.manages(target) && target.jobs.is_empty() && (target.is_empty() || (is_small && may_fit(target)))
         })
         .collect();
-    targets.sort_by_cached_key(|target| (!target.is_empty(), fullness(target, cluster.limits)));
+    targets.sort_by_cached_key(|target| {
+        (!target.is_empty(), !round.links(source, target, bytes), fullness(target, cluster.limits))
+    });
     let mut wait = None;
     for target in targets.into_iter().filter(|target| round.check_target(source, target, bytes, Rule::Split).is_ok()) {
         match check_ready(target) {
@@ -168,7 +170,19 @@ pub(super) fn pending_group(round: &Round) -> Option<String> {
     unused_groups(round.cluster).find(is_pending).map(|group| format!("waiting for new group {}", group.id))
 }
 
-/// The nodes of a new group for `bytes` of `source`.
+/// Refuses to move a replica of a group that waits to split, or of the new group that it waits for. The split could
+/// then no longer link its files.
+pub(super) fn check_not_awaited(round: &Round, group: &Group) -> Result<(), String> {
+    let is_new = group.is_empty() && group.placement.automatic;
+    let is_awaited = round.splitting.contains(&group.id) || (is_new && !round.splitting.is_empty());
+    match is_awaited && round.cluster.catalog.at_least(features::LINKED_MOVES) {
+        true => Err(format!("group {} stays on its nodes for a split", group.id)),
+        false => Ok(()),
+    }
+}
+
+/// The nodes of a new group for `bytes` of `source`. If possible these are the source's, so that the split copies
+/// nothing. Moving replicas afterwards costs less than moving rows. [`Rule::CpuSplit`] needs its followers elsewhere.
 pub(super) fn first_nodes(
     round: &Round,
     source: &Group,
@@ -176,6 +190,10 @@ pub(super) fn first_nodes(
     founder: Option<&Node>,
     rule: Rule,
 ) -> Result<Vec<NodeId>, String> {
+    let has_founder = founder.is_none_or(|node| source.members.contains(&node.id));
+    if rule == Rule::Split && has_founder && round.can_link_in_place(source, bytes) {
+        return Ok(source.members.to_vec());
+    }
     if let Some(node) = founder {
         round.check_first_node(node, bytes, rule).map_err(|why| format!("node {} {why}", node.id))?;
     }

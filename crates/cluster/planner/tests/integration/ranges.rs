@@ -7,7 +7,7 @@ use drover_planner::is_idle;
 use drover_types::{GroupId, JobEpoch, JobId, RouteId};
 use drover_wire::proto::v1;
 
-use crate::world::{GIB, World};
+use crate::world::{GIB, World, spread};
 
 const ABC: &[u64] = &[1, 2, 3];
 
@@ -55,6 +55,29 @@ fn groups_split_when_it_helps() {
         assert_eq!(world.owners(), expected, "{name}: {:#?}", world.log);
         assert_eq!(world.catalog.groups().last().map(|group| &group.id.0), expected.iter().max(), "{name}");
         world.assert_blocked(name, blocked);
+    }
+}
+
+#[test]
+fn a_split_stays_on_its_nodes_to_link_its_files_and_replicas_move_afterwards() {
+    let mut world = World::with_links(7, &[&[4, 5, 6], ABC]);
+    world.size(2, 11 * GIB);
+    world.run_until("move");
+    assert_eq!(world.layout(), "456 123 123", "{}", world.history());
+    world.settle(20);
+    assert_eq!(world.owners(), [2, 3]);
+    assert_eq!(spread(&world.replica_counts()), 1, "{}", world.layout());
+}
+
+#[test]
+fn a_split_that_links_needs_no_margin_on_the_disk_but_space_for_a_copy() {
+    for (other_gibs, owners, blocked) in [(800, &[2, 3][..], ""), (985, &[2][..], "too little free disk space")] {
+        let mut world = World::with_links(3, &[ABC, ABC]);
+        world.machine(3).other_bytes = other_gibs * GIB;
+        world.size(2, 11 * GIB);
+        world.run(10);
+        assert_eq!(world.owners(), owners, "{}", world.history());
+        assert!(world.history().contains(blocked), "{}", world.history());
     }
 }
 

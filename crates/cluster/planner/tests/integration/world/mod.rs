@@ -14,7 +14,8 @@ pub use cpu::Costs;
 use drover_catalog::job::JobOptions;
 use drover_catalog::{
     Bootstrap, BootstrapNode, CHANGES_REPLICAS, Catalog, CatalogCommand, CatalogCommandKind as Kind, CatalogSettings,
-    MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route, RouteState, features,
+    MOVES_RANGES, PLANNER_ACTOR, PlacementCommand, PolicySetting, RegisterNode, RequestId, Route, RouteState, Version,
+    features,
 };
 use drover_planner::{Action, Observations, Plan, Rule, Step, Subject, plan};
 use drover_types::{End, GroupId, Interval, NodeId, ReplicaId, RouteId, ShardId, StoreId};
@@ -82,6 +83,8 @@ pub struct World {
     pub time: Duration,
     pub term: u64,
     pub rng: StdRng,
+    /// The version that the nodes run.
+    version: Version,
     term_began: Duration,
     requests: u128,
     /// The time that each group has spent applying.
@@ -109,8 +112,20 @@ impl World {
         world
     }
 
+    /// Like [`World::new`], at a cluster version whose moves can link files.
+    pub fn with_links(nodes: u64, groups: &[&[u64]]) -> Self {
+        let mut world = Self::at_version(features::LINKED_MOVES, nodes, groups);
+        world.set(PolicySetting::Mode, 2);
+        world.set(PolicySetting::GroupBytes, 8 * GIB);
+        world
+    }
+
     /// A cluster without a policy.
     pub fn upgraded(nodes: u64, groups: &[&[u64]]) -> Self {
+        Self::at_version(features::BASELINE, nodes, groups)
+    }
+
+    fn at_version(version: Version, nodes: u64, groups: &[&[u64]]) -> Self {
         let ids = (1..).map(GroupId).zip(groups);
         let count = groups.len() - 1;
         let route = |n: usize| {
@@ -140,6 +155,7 @@ impl World {
             time: MINUTE,
             term: 1,
             rng: StdRng::seed_from_u64(0),
+            version,
             term_began: MINUTE,
             requests: 0,
             apply_times: BTreeMap::new(),
@@ -183,7 +199,7 @@ impl World {
             store: StoreId(u128::from(node).to_be_bytes()),
             address: format!("node-{address}"),
             admin_address: String::new(),
-            version: features::BASELINE,
+            version: self.version,
             capabilities: [CHANGES_REPLICAS, MOVES_RANGES].map(str::to_owned).into(),
         };
         self.apply_as("node", after_ms, Kind::RegisterNode(request));
