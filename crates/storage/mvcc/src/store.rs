@@ -58,6 +58,8 @@ pub struct GroupStore {
     commits: AtomicU64,
     durable_commits: AtomicU64,
     scanned_keys: AtomicU64,
+    /// How many calls of [`GroupStore::keeping_files`] have left file deletions off, because the store had failed.
+    unresumed_deletions: AtomicU64,
     flushing: Mutex<()>,
     writing: AtomicBool,
     tables_opened: Once,
@@ -102,6 +104,7 @@ impl GroupStore {
             commits: AtomicU64::new(0),
             durable_commits: AtomicU64::new(0),
             scanned_keys: AtomicU64::new(0),
+            unresumed_deletions: AtomicU64::new(0),
             flushing: Mutex::new(()),
             writing: AtomicBool::new(false),
             tables_opened: Once::new(),
@@ -234,6 +237,7 @@ impl GroupStore {
         self.gc.activate(rules);
         self.durable.lock().clone_from(&applied);
         drop(one_at_a_time);
+        self.resume_deletions(0)?;
         self.dropped.delete_files(self, flushed)?;
         if self.resources.options.in_step {
             let _manual = self.dropped.begin_manual_compaction();
@@ -340,9 +344,12 @@ impl GroupStore {
 
     /// Whether the latest garbage collection rules need another flush to take effect. This can be true even if all
     /// commits are durable: a flush that starts between a commit and its [`GroupStore::set_gc`] covers the commit but
-    /// not the rules. It is also true if a restart would have to repeat a sweep, or a deleted range awaits a flush.
+    /// not the rules. It is also true if a restart would have to repeat a sweep, or files await a flush to be deleted.
     pub fn gc_awaits_flush(&self) -> bool {
-        self.gc.awaits_flush() || self.drop_awaits_flush() || self.spans().has_unsaved()
+        self.gc.awaits_flush()
+            || self.drop_awaits_flush()
+            || self.unresumed_deletions.load(Ordering::Acquire) > 0
+            || self.spans().has_unsaved()
     }
 
     /// Whether the next flush will delete the table files of a deleted range. Compactions and sweeps are paused until
@@ -410,13 +417,29 @@ impl GroupStore {
     /// Runs `work`, and only then unlinks the files that have become obsolete.
     ///
     /// After a failed sync of the manifest, RocksDB protects the tables that it may name. Setting an option ends that
-    /// protection, so deletions resume only if the store has not failed.
+    /// protection, so deletions resume only if the store has not failed. RocksDB recovers from a full disk by itself,
+    /// and the next flush then resumes them.
     pub(crate) fn keeping_files(&self, work: impl FnOnce() -> Result<(), StoreError>) -> Result<(), StoreError> {
         self.db.disable_file_deletions()?;
         let result = work();
-        self.wait_until_writable()?;
-        self.db.enable_file_deletions()?;
+        self.resume_deletions(1)?;
         result
+    }
+
+    /// Undoes the caller's `own` calls of `disable_file_deletions`, and those that earlier callers could not undo.
+    fn resume_deletions(&self, own: u64) -> Result<(), StoreError> {
+        let calls = own + self.unresumed_deletions.swap(0, Ordering::AcqRel);
+        if calls == 0 {
+            return Ok(());
+        }
+        if let Err(error) = self.wait_until_writable() {
+            self.unresumed_deletions.fetch_add(calls, Ordering::AcqRel);
+            return Err(error);
+        }
+        for _ in 0..calls {
+            self.db.enable_file_deletions()?;
+        }
+        Ok(())
     }
 
     /// Makes sweeps compact as soon as there are `garbage_bytes`, however much they must rewrite, but only if the new
@@ -619,6 +642,39 @@ mod tests {
             };
             store.update_spans(change).unwrap();
         }));
+    }
+
+    #[test]
+    fn a_flush_resumes_the_deletions_that_a_full_disk_has_left_off() {
+        let root = tempfile::tempdir().unwrap();
+        let env = StoreEnv::new(StoreEnvOptions::default()).unwrap();
+        let store = env.open(&root.path().join("live")).unwrap();
+        for at in [1, 2].map(Timestamp::from_raw) {
+            let mut batch = store.batch();
+            batch.put_version(ShardId(1), &LogicalKey::plain("k"), at, &Stored::Tombstone).unwrap();
+            batch.commit().unwrap();
+            store.flush().unwrap();
+        }
+        let mut replaced = store.table_files().unwrap();
+        // The state after `keeping_files` has twice found the store unwritable.
+        for _ in 0..2 {
+            store.db.disable_file_deletions().unwrap();
+            store.unresumed_deletions.fetch_add(1, Ordering::AcqRel);
+        }
+        engine::compact(&store.db);
+        let live = store.table_files().unwrap();
+        replaced.retain(|path, _| !live.contains_key(path));
+        assert!(!replaced.is_empty() && replaced.keys().all(|path| path.exists()));
+        assert!(store.gc_awaits_flush());
+
+        store.flush().unwrap();
+        assert!(!store.gc_awaits_flush());
+        // A thread of RocksDB may still hold the replaced files when the flush returns.
+        let deadline = std::time::Instant::now() + Duration::from_secs(30);
+        while replaced.keys().any(|path| path.exists()) {
+            assert!(std::time::Instant::now() < deadline, "{replaced:?}");
+            std::thread::sleep(Duration::from_millis(5));
+        }
     }
 
     #[test]
