@@ -174,7 +174,12 @@ impl Placer<'_> {
             let request = MoveRequest { expected, route, what, target, max_pause, max_bytes_per_second: None };
             match client.start_move(&request, actor).await {
                 Ok(job) => self.started.push(JobId(job.job_id)),
-                Err(error) if matches!(error.reason, Reason::VersionMismatch | Reason::UnknownRoute) => break,
+                Err(error) if matches!(error.reason, Reason::VersionMismatch | Reason::UnknownRoute) => {
+                    // Usually the routes have changed. If the claim has ended instead, a stall must report that, so
+                    // that the runner takes another.
+                    refusal = Some(error);
+                    break;
+                }
                 Err(error) if error.reason == Reason::FailedPrecondition || is_temporary(&error) => {
                     refusal = Some(error)
                 }
