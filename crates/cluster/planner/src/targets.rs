@@ -199,7 +199,9 @@ impl<'a> Round<'a> {
 
     /// Whether a move of `bytes` would link the source's files instead of copying rows.
     pub fn links(&self, source: &Group, target: &Group, bytes: u64) -> bool {
-        bytes >= MIN_LINK_BYTES && target.is_empty() && self.cluster.catalog.nodes_to_link(source.id, target.id).is_ok()
+        bytes >= MIN_LINK_BYTES
+            && target.is_empty()
+            && self.cluster.catalog.replicas_to_link(source.id, target.id).is_ok()
     }
 
     /// The founder becomes the first leader, so it is the node that leads least in the best zone for leaders.

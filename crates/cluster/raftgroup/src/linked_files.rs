@@ -5,13 +5,17 @@
 
 use std::time::{Duration, Instant};
 
-use drover_fsm::MoveCommand;
-use drover_fsm::moving::{LinkId, MoveStep};
+use drover_fsm::moving::{Link, LinkId};
+use drover_fsm::{Command, MoveCommand};
+use drover_rafttypes::{ApplyReply, ControlReply};
 use drover_types::{Error, Reason};
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::WriteOption;
 
 use crate::duties::index;
 use crate::group::Group;
+use crate::leadership::Leadership;
+use crate::proposal::{mismatch, propose_if};
 
 /// How long a replica of the source may take to apply a mark that its leader has applied.
 const MARK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,14 +54,29 @@ impl Group {
         self.fsm.stage_link(&source.fsm, id).await.map_err(|error| failed(error.to_string()))
     }
 
-    /// Refuses to propose a step that names linked files which this replica lacks.
-    pub(crate) fn check_link(&self, command: &MoveCommand) -> Result<(), Error> {
-        match &command.step {
-            MoveStep::ImportLink(link) if self.fsm.lacks_link(LinkId { job: command.job, reserved: link.reserved }) => {
-                let message = format!("the leader of group {} has not linked the files; nothing was changed", self.id);
-                Err(Error::definite(Reason::FailedPrecondition, message))
-            }
-            _ => Ok(()),
+    /// Proposes the `command` that imports `link`, unless this replica or a new member lacks the files. Such members
+    /// refuse the entry, and a majority of them would keep the group from ever committing again.
+    pub(crate) async fn propose_link(
+        &self,
+        leadership: &Leadership,
+        command: &MoveCommand,
+        link: Link,
+        deadline: Instant,
+    ) -> Result<ControlReply, Error> {
+        let refused = |who: &str| {
+            let message = format!("{who} of group {} has not linked the files; nothing was changed", self.id);
+            Error::definite(Reason::FailedPrecondition, message)
+        };
+        if self.fsm.lacks_link(LinkId { job: command.job, reserved: link.reserved }) {
+            return Err(refused("the leader"));
+        }
+        let checked = self.fsm.last_entry_unless_joined(&link).ok_or_else(|| refused("a new replica"))?;
+        // No member can join in between. One that joins later votes only once a majority with it has the whole log.
+        let condition = WriteOption::expect_last_log_id(checked);
+        let command = Command::Move(Box::new(command.clone())).encode(leadership.term)?;
+        match propose_if(self, leadership, command, condition, deadline, || ()).await? {
+            (_, ApplyReply::Control(reply)) => Ok(reply),
+            (_, other) => Err(mismatch(&other)),
         }
     }
 

@@ -36,7 +36,6 @@ impl Group {
         // Hold the table file before proposing the entry that names it, so that cleanup cannot remove it in between.
         // Followers that lack the file fetch it from the leader.
         let _hold = self.hold_table(&command.step)?;
-        self.check_link(&command)?;
         // Before the first chunk, wait for any proposal of kept history that is in flight. Its list may predate the
         // move and lack a hold on this range, so it must not be applied after the activation.
         let is_chunk =
@@ -45,6 +44,9 @@ impl Group {
             drop(leadership.wait_for(deadline, self.history_source.lock()).await?);
         }
         let turn = match &command.step {
+            &MoveStep::ImportLink(link) => {
+                return Self::changed(Box::pin(self.propose_link(&leadership, &command, link, deadline)).await?);
+            }
             MoveStep::ImportChunk(chunk) => {
                 let applied = || self.fsm.state().moves.import(command.job).cloned();
                 let turn =

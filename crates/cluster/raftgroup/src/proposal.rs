@@ -10,7 +10,7 @@ use drover_types::{Error, Reason};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::impls::leader_id_std::LeaderId;
-use openraft::raft::WriteRequest;
+use openraft::raft::{WriteOption, WriteRequest};
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 
@@ -65,7 +65,7 @@ pub(crate) fn interpret(outcome: Option<openraft::raft::ClientWriteResult<TypeCo
         ),
         Some(Err(ClientWriteError::PreconditionFailed(_))) => ProposalOutcome::Refused(Error::definite(
             Reason::NotLeader,
-            "the leadership of the group changed before the write was appended; nothing happened",
+            "the leadership or the log of the group changed before the write was appended; nothing happened",
         )),
         Some(Err(ClientWriteError::LogEntryDiscarded(_))) => ProposalOutcome::Unknown(unknown(
             "the leadership of the group changed while the write was being replicated",
@@ -99,6 +99,18 @@ pub(crate) async fn propose_command(
     deadline: Instant,
     on_queued: impl FnOnce(),
 ) -> Result<(u64, ApplyReply), Error> {
+    propose_if(group, leadership, command, WriteOption::default(), deadline, on_queued).await
+}
+
+/// Like [`propose_command`], but Raft appends the command only if `condition` holds.
+pub(crate) async fn propose_if(
+    group: &Group,
+    leadership: &Leadership,
+    command: CommandBytes,
+    condition: WriteOption<TypeConfig>,
+    deadline: Instant,
+    on_queued: impl FnOnce(),
+) -> Result<(u64, ApplyReply), Error> {
     let (responder, outcome) = ProgressResponder::complete_only();
     group.renew_lease(leadership, deadline).await?;
     leadership.admission().await;
@@ -107,7 +119,8 @@ pub(crate) async fn propose_command(
         let message = "the leadership of the group ended before the command was proposed; nothing happened";
         return Err(Error::definite(Reason::NotLeader, message));
     }
-    bind_to_term(group.raft().write(command), leadership).responder(responder).await.map_err(|_| stopped())?;
+    let proposal = group.raft().write(command).with_option(condition);
+    bind_to_term(proposal, leadership).responder(responder).await.map_err(|_| stopped())?;
     on_queued();
     let outcome = tokio::select! {
         biased;

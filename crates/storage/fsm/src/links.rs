@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use drover_guards::{self as guards, Guard, Place};
 use drover_mvcc::StoreError;
-use drover_rafttypes::{Entry, SnapshotDir};
+use drover_rafttypes::{Entry, LogId, SnapshotDir};
 use drover_seams::blocking::reached;
 use drover_types::{JobId, ShardId};
 use parking_lot::Mutex;
@@ -32,7 +32,7 @@ use crate::codec::{link, state};
 use crate::error::ApplyError;
 use crate::handle::{FsmHandle, Shared, blocking};
 use crate::machine::switch_store;
-use crate::moving::LinkId;
+use crate::moving::{Link, LinkId};
 use crate::state::GroupState;
 
 /// The views that a replica keeps as a source, and the stores that it has staged as a target.
@@ -192,6 +192,14 @@ impl FsmHandle {
     /// Whether `entry` names files that this replica [lacks](FsmHandle::lacks_link). It then needs a snapshot.
     pub fn lacks_link_of(&self, entry: &Entry) -> bool {
         link::named_by(entry).is_some_and(|id| self.lacks_link(id))
+    }
+
+    /// Returns the last applied entry, unless the group then had a member that joined too late to stage `link`.
+    pub fn last_entry_unless_joined(&self, link: &Link) -> Option<LogId> {
+        let applied = self.shared.cell.load().applied;
+        let has_joined =
+            applied.membership.stored().membership().nodes().any(|(_, node)| node.replica >= link.next_replica);
+        applied.log_id.filter(|_| !has_joined)
     }
 
     /// Returns the directory of the staged store of `id`, which need not exist.

@@ -135,6 +135,7 @@ pub(super) fn commands() -> Vec<stored::command::Body> {
             armed_at: 7,
             safe_point: 8,
             mark: link_mark(),
+            next_replica_id: 4,
         }),
         Step::ApplyWriteFence(stored::ApplyWriteFence {}),
         Step::Seal(stored::SealRange {}),

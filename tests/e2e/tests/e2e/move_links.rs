@@ -270,6 +270,22 @@ async fn a_replica_that_joins_after_the_link_gets_a_snapshot() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "deep tier"]
+async fn a_move_copies_its_rows_if_a_replica_joins_just_before_the_link() {
+    let mut fixture = Fixture::start().await;
+    let new = fixture.cluster.join().await.unwrap();
+    let driver = fixture.cluster.leader(GroupId::DEFAULT, TIMEOUT).await.unwrap();
+    let job = fixture.begin_until(driver, Place::LinkStaged).await;
+    let client = &fixture.shuttle.client;
+    eventually("the replica to be added", async || client.add_replica(TARGET, new, ACTOR).await).await;
+    assert_eq!(stable_voters(client, TARGET).await, [1, 2, 3, 4]);
+    fixture.release(driver);
+    assert!(!was_linked(&fixture.finish(job).await));
+    assert!(fixture.has_logged("a new replica of group 3 has not linked the files"));
+    fixture.assert_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
 async fn an_abandoned_link_leaves_no_files_and_no_rows() {
     let fixture = Fixture::start().await;
     for place in [Place::LinkMarked, Place::LinkStaged, Place::LinkImported] {

@@ -1,22 +1,20 @@
 //! Decides whether a move can link the source's files into the target, instead of copying rows.
 
-use std::collections::BTreeSet;
-
-use drover_types::{GroupId, NodeId};
+use drover_types::GroupId;
 
 use super::SplitJob;
-use crate::{Catalog, features};
+use crate::{Catalog, GroupDescriptor, features};
 
 /// The default of [`super::MigratorOptions::min_link_bytes`]. A smaller range is copied in about a second. It also lies
 /// mostly in files that it shares with other ranges, so the target would soon rewrite them.
 pub const MIN_LINK_BYTES: u64 = 32 << 20;
 
 impl Catalog {
-    /// Returns the nodes on which a range of `source` can be linked into `target`. Ignores the groups' jobs.
+    /// Returns the replicas of `target`, if each of them can link a range of `source`. Ignores the groups' jobs.
     ///
     /// # Errors
     /// Why the range must be copied.
-    pub fn nodes_to_link(&self, source: GroupId, target: GroupId) -> Result<BTreeSet<NodeId>, &'static str> {
+    pub fn replicas_to_link(&self, source: GroupId, target: GroupId) -> Result<&GroupDescriptor, &'static str> {
         if !self.at_least(features::LINKED_MOVES) {
             return Err("the cluster version is below 0.9");
         }
@@ -31,16 +29,16 @@ impl Catalog {
         if !nodes.is_subset(&source.active()) {
             return Err("the target has a replica on a node without one of the source");
         }
-        Ok(nodes)
+        Ok(target)
     }
 }
 
 impl SplitJob {
-    /// Like [`Catalog::nodes_to_link`], for this job.
+    /// Like [`Catalog::replicas_to_link`], for this job.
     ///
     /// # Errors
     /// Why the range must be copied.
-    pub fn nodes_to_link(&self, catalog: &Catalog) -> Result<BTreeSet<NodeId>, &'static str> {
+    pub fn replicas_to_link<'a>(&self, catalog: &'a Catalog) -> Result<&'a GroupDescriptor, &'static str> {
         // A link may be what went wrong. A replica also tells unused files by the job's first import.
         if self.starts > 1 {
             return Err("the job has started again");
@@ -49,6 +47,6 @@ impl SplitJob {
         if others.any(|other| other.groups().contains(&self.target)) {
             return Err("the target has another job");
         }
-        catalog.nodes_to_link(self.source, self.target)
+        catalog.replicas_to_link(self.source, self.target)
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::observe::{is_interrupted, until};
 use super::state::DriverState;
-use super::{Driver, STEP_TIMEOUT, missing_state, source};
+use super::{Driver, STEP_TIMEOUT, source};
 use crate::observation::Observation;
 
 /// How long a replica may take to link the files. It first flushes the source, which compactions can delay.
@@ -61,12 +61,12 @@ impl Driver {
         size: Option<u64>,
         catalog: &watch::Receiver<Arc<Catalog>>,
     ) -> Result<Linking, Error> {
-        let nodes_now = || job.nodes_to_link(&catalog.borrow());
-        let nodes = match nodes_now() {
-            Ok(nodes) => nodes,
+        let latest = Arc::clone(&catalog.borrow());
+        let target = match job.replicas_to_link(&latest) {
+            Ok(target) => target,
             Err(why) => return Ok(Linking::Impossible(why.to_owned())),
         };
-        let Some(link) = source(job, observation)?.job.link(job.shard) else {
+        let Some(link) = source(job, observation)?.job.link(job.shard, target.next_replica) else {
             let size = match size {
                 Some(size) => size,
                 None => self.cluster.size(job.source, &job.interval, Instant::now() + STEP_TIMEOUT).await?,
@@ -78,6 +78,7 @@ impl Driver {
             reached(Place::LinkMarked).await;
             return Ok(Linking::Continues);
         };
+        let nodes = target.active();
         let staged = tokio::select! {
             biased;
             staged = self.stage(job, &link, &nodes).boxed() => staged,
@@ -87,10 +88,6 @@ impl Driver {
             return Ok(Linking::Impossible(error.message));
         }
         reached(Place::LinkStaged).await;
-        // Only replicas with the files append the entry, and those must still be a majority.
-        if nodes_now() != Ok(nodes) {
-            return Err(missing_state(job));
-        }
         match self.step(job, job.target, MoveStep::ImportLink(link)).await {
             Err(error) if error.reason == Reason::FailedPrecondition && !error.is_unknown() => {
                 return Ok(Linking::Impossible(error.message));

@@ -9,6 +9,7 @@ mod fair;
 mod leader_transfer;
 mod leader_watch;
 mod leases;
+mod linked_files;
 mod load;
 mod long_links;
 mod members;

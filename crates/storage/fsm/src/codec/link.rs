@@ -1,7 +1,7 @@
 //! `drover.storage.v1.ImportLink`: the log entry that installs linked files.
 
 use drover_rafttypes::{Entry, Payload};
-use drover_types::{JobId, ShardId, Timestamp};
+use drover_types::{JobId, ReplicaId, ShardId, Timestamp};
 use drover_wire::proto::storage::v1 as pb;
 use prost::Message;
 
@@ -15,6 +15,7 @@ pub(super) fn encode(link: &Link) -> pb::ImportLink {
         armed_at: link.armed_at,
         safe_point: link.safe_point.raw(),
         mark: Some(encode_mark(link.mark)),
+        next_replica_id: link.next_replica.0,
     }
 }
 
@@ -25,6 +26,7 @@ pub(super) fn decode(message: pb::ImportLink) -> Result<Link, String> {
         armed_at: message.armed_at,
         safe_point: Timestamp::from_raw(message.safe_point),
         mark: decode_mark(message.mark.ok_or("the link has no mark")?),
+        next_replica: ReplicaId(message.next_replica_id),
     })
 }
 
@@ -82,13 +84,14 @@ mod tests {
         let change = RowChecksum { hash: 0, rows: 3 };
         let mark = LinkMark { index: 10, tracked_rows: 11, change, highest: Timestamp::from_raw(12) };
         let safe_point = Timestamp::from_raw(8);
-        let link = Link { reserved: ShardId(9), shard: ShardId(1), armed_at: 7, safe_point, mark };
+        let next_replica = ReplicaId(4);
+        let link = Link { reserved: ShardId(9), shard: ShardId(1), armed_at: 7, safe_point, mark, next_replica };
         let cases: [(MoveStep, &[u8]); 2] = [
             (MoveStep::MarkLink, b"\x08\x05\x10\x06\xca\x02\x00"),
             (
                 MoveStep::ImportLink(link),
-                b"\x08\x05\x10\x06\xd2\x02\x14\x08\x09\x10\x01\x18\x07\x20\x08\
-                  \x2a\x0a\x08\x0a\x10\x0b\x1a\x02\x18\x03\x20\x0c",
+                b"\x08\x05\x10\x06\xd2\x02\x16\x08\x09\x10\x01\x18\x07\x20\x08\
+                  \x2a\x0a\x08\x0a\x10\x0b\x1a\x02\x18\x03\x20\x0c\x30\x04",
             ),
         ];
         for (step, golden) in cases {

@@ -4,7 +4,7 @@
 //! node, and the target logs a [`Link`]. Only the first import of a job is ever linked.
 
 use drover_mvcc::RowChecksum;
-use drover_types::{JobId, ShardId, Timestamp};
+use drover_types::{JobId, ReplicaId, ShardId, Timestamp};
 
 use super::{ImportJob, Moves, SourceJob, Stream};
 
@@ -34,6 +34,9 @@ pub struct Link {
     pub safe_point: Timestamp,
     /// The state of the range that the files have.
     pub mark: LinkMark,
+    /// The target's next replica id when the driver listed its members. A replica with this id or a higher one lacks
+    /// the files.
+    pub next_replica: ReplicaId,
 }
 
 /// Names the files that a replica of the target has linked for one import.
@@ -47,9 +50,16 @@ pub struct LinkId {
 
 impl SourceJob {
     /// Returns the link that replaces the copy in shard `reserved`, if the range has been marked.
-    pub fn link(&self, reserved: ShardId) -> Option<Link> {
+    pub fn link(&self, reserved: ShardId, next_replica: ReplicaId) -> Option<Link> {
         let mark = self.link_mark?;
-        Some(Link { reserved, shard: self.shard, armed_at: self.armed_at, safe_point: self.safe_point, mark })
+        Some(Link {
+            reserved,
+            shard: self.shard,
+            armed_at: self.armed_at,
+            safe_point: self.safe_point,
+            mark,
+            next_replica,
+        })
     }
 }
 

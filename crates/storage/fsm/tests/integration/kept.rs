@@ -4,7 +4,9 @@ use drover_fsm::moving::{Activation, ExportRequest, ExportRows, LinkId, MoveStep
 use drover_fsm::{At, Command, MoveCommand, ReadError, ReadOutcome};
 use drover_mvcc::{CopyMarks, Digest, ExportBudget, KeptHistory, RowKind};
 use drover_rafttypes::{Entry, Payload};
-use drover_types::{CatalogVersion, ChangesQuery, GroupId, JobEpoch, JobId, LogicalKey, Reason, RouteId, ShardId};
+use drover_types::{
+    CatalogVersion, ChangesQuery, GroupId, JobEpoch, JobId, LogicalKey, Reason, ReplicaId, RouteId, ShardId,
+};
 use openraft::storage::RaftStateMachine;
 use tempfile::{TempDir, tempdir};
 
@@ -163,7 +165,7 @@ async fn history_is_linked_with_its_range() {
     source.move_step(arm()).await;
     source.move_step(MoveStep::MarkLink).await;
     target.handle.stage_link(&source.handle, LinkId { job: JOB, reserved }).await.unwrap();
-    let link = source.handle.state().moves.source(JOB).unwrap().link(reserved).unwrap();
+    let link = source.handle.state().moves.source(JOB).unwrap().link(reserved, ReplicaId(4)).unwrap();
     target.move_step(MoveStep::ImportLink(link)).await;
     assert!(target.handle.store().kept().is_empty(), "the source's list stays behind");
 

@@ -192,7 +192,7 @@ fn a_replay_installs_linked_files_or_stops_before_their_entry() {
     let reserved = ShardId(9);
     let change = RowChecksum::default();
     let mark = LinkMark { index: 4, tracked_rows: 0, change, highest: at(90_000) };
-    let link = Link { reserved, shard, armed_at: 3, safe_point: Timestamp::ZERO, mark };
+    let link = Link { reserved, shard, armed_at: 3, safe_point: Timestamp::ZERO, mark, next_replica: ReplicaId(2) };
     let prepare = MoveStep::PrepareImport { interval: Interval::all(), shard: reserved, source: GroupId(3) };
     let steps = [prepare, MoveStep::ImportLink(link), MoveStep::Clear];
     let steps = steps.map(|step| Command::Move(Box::new(MoveCommand { job, epoch: JobEpoch(1), step })));

@@ -9,7 +9,7 @@ use drover_fsm::moving::{
 use drover_fsm::{Command, LINKS, MoveCommand};
 use drover_mvcc::{CopyMarks, Digest, ExportBudget, RawRow, RowKind, StoreEnv};
 use drover_rafttypes::Entry;
-use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, Outcome, RouteId, ShardId};
+use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, Outcome, ReplicaId, RouteId, ShardId};
 use openraft::storage::RaftStateMachine;
 use tempfile::TempDir;
 
@@ -62,7 +62,7 @@ impl Node {
 
     /// The target's next entry, which names the link.
     fn link_entry(&self) -> Entry {
-        let link = self.source.handle.state().moves.source(JOB).unwrap().link(COPY).unwrap();
+        let link = self.source.handle.state().moves.source(JOB).unwrap().link(COPY, ReplicaId(4)).unwrap();
         entry(1, self.target.next_index(), &of_job(MoveStep::ImportLink(link)))
     }
 
