@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drover_catalog::job::JobOptions;
+use drover_catalog::job::{JobOptions, MigratorOptions};
 use drover_catalog::{Catalog, CatalogCommand, PLANNER_ACTOR, PolicySetting, RequestId};
 use drover_coordinator::JoinOutcome;
 use drover_fsm::encode_catalog_command;
@@ -38,9 +38,9 @@ pub(crate) struct Inputs {
 }
 
 impl Inputs {
-    fn new(term: u64, jobs_at_once: usize) -> Self {
+    fn new(term: u64, migrator: &MigratorOptions) -> Self {
         let catalog = Arc::default();
-        let observations = Observations::new(jobs_at_once);
+        let observations = Observations::new(migrator.clone());
         Self { term, began: Instant::now(), catalog, observations, now: Duration::ZERO }
     }
 }
@@ -49,13 +49,14 @@ impl Inputs {
 pub struct PlannerDriver {
     pub(crate) nodes: Arc<Nodes>,
     job_options: JobOptions,
-    jobs_at_once: usize,
+    migrator: MigratorOptions,
     inputs: Mutex<Inputs>,
 }
 
 impl PlannerDriver {
-    pub(crate) fn new(nodes: Arc<Nodes>, job_options: JobOptions, jobs_at_once: usize) -> Arc<Self> {
-        Arc::new(Self { nodes, job_options, jobs_at_once, inputs: Mutex::new(Inputs::new(0, jobs_at_once)) })
+    pub(crate) fn new(nodes: Arc<Nodes>, job_options: JobOptions, migrator: MigratorOptions) -> Arc<Self> {
+        let inputs = Mutex::new(Inputs::new(0, &migrator));
+        Arc::new(Self { nodes, job_options, migrator, inputs })
     }
 
     /// Plans whenever `group`, the local replica of the default group, is the leader. Runs until `stop`.
@@ -102,7 +103,7 @@ impl PlannerDriver {
     async fn observe(&self, group: &Group, term: u64, always_poll: bool) -> MutexGuard<'_, Inputs> {
         let mut inputs = self.inputs.lock().await;
         if inputs.term < term {
-            *inputs = Inputs::new(term, self.jobs_at_once);
+            *inputs = Inputs::new(term, &self.migrator);
         }
         // Read the catalog first. Apply refuses an action planned on an old catalog, but not one planned on old statuses.
         let catalog = Arc::clone(&group.fsm().catalog().borrow());

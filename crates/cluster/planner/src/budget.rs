@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drover_catalog::job::MigratorOptions;
 use drover_catalog::{GroupState, Policy, PolicySetting};
 use drover_types::{GroupId, NodeId};
 
@@ -34,7 +33,7 @@ struct NodeWork {
 
 impl<'a> Budget<'a> {
     pub fn new(cluster: &Cluster<'a>) -> Self {
-        let jobs_at_once = cluster.observations.jobs_at_once.unwrap_or_else(|| MigratorOptions::default().jobs_at_once);
+        let jobs_at_once = cluster.observations.migrator.jobs_at_once;
         Self { policy: cluster.policy, jobs_at_once, changing: BTreeSet::new(), moves: 0, nodes: BTreeMap::new() }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytesize::ByteSize;
-use drover_catalog::job::MIN_LINK_BYTES;
 use drover_catalog::{GroupState, PolicySetting, Route, features};
 use drover_types::{GroupId, NodeId};
 
@@ -187,11 +186,16 @@ impl<'a> Round<'a> {
         Err(format!("too few nodes can take a new group ({} of {least}): {why}", chosen.len()))
     }
 
+    /// Whether the migrator tries to link a range of `bytes`.
+    pub fn may_link(&self, bytes: u64) -> bool {
+        let cluster = self.cluster;
+        cluster.catalog.at_least(features::LINKED_MOVES) && bytes >= cluster.observations.migrator.min_link_bytes
+    }
+
     /// Whether a new group on the nodes of `source` could link `bytes` of it.
     pub fn can_link_in_place(&self, source: &Group, bytes: u64) -> bool {
         let fits = |node: &NodeId| self.check_first_node(self.cluster.node(*node), bytes, LINK_RULE).is_ok();
-        self.cluster.catalog.at_least(features::LINKED_MOVES)
-            && bytes >= MIN_LINK_BYTES
+        self.may_link(bytes)
             && !source.is_changing()
             && source.live_voters() == source.members.len()
             && source.members.iter().all(fits)
@@ -199,9 +203,7 @@ impl<'a> Round<'a> {
 
     /// Whether a move of `bytes` would link the source's files instead of copying rows.
     pub fn links(&self, source: &Group, target: &Group, bytes: u64) -> bool {
-        bytes >= MIN_LINK_BYTES
-            && target.is_empty()
-            && self.cluster.catalog.replicas_to_link(source.id, target.id).is_ok()
+        self.may_link(bytes) && target.is_empty() && self.cluster.catalog.replicas_to_link(source.id, target.id).is_ok()
     }
 
     /// The founder becomes the first leader, so it is the node that leads least in the best zone for leaders.

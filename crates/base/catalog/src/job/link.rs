@@ -5,10 +5,6 @@ use drover_types::GroupId;
 use super::SplitJob;
 use crate::{Catalog, GroupDescriptor, features};
 
-/// The default of [`super::MigratorOptions::min_link_bytes`]. A smaller range is copied in about a second. It also lies
-/// mostly in files that it shares with other ranges, so the target would soon rewrite them.
-pub const MIN_LINK_BYTES: u64 = 32 << 20;
-
 impl Catalog {
     /// Returns the replicas of `target`, if each of them can link a range of `source`. Ignores the groups' jobs.
     ///

@@ -9,7 +9,8 @@ pub struct MigratorOptions {
     pub chunk_bytes: usize,
     /// Whether a large range may travel in table files. Without them, every chunk is an entry of the target's log.
     pub uses_tables: bool,
-    /// A range with fewer row bytes is copied, even if its files could be linked.
+    /// A range with fewer row bytes is copied, even if its files could be linked. At the default, that takes about a
+    /// second. Such a range also lies mostly in files that it shares with others, which the target would soon rewrite.
     pub min_link_bytes: u64,
     /// Number of chunks that one copy sends concurrently; at least one.
     pub streams: usize,
@@ -34,7 +35,7 @@ impl Default for MigratorOptions {
         Self {
             chunk_bytes: 1 << 20,
             uses_tables: true,
-            min_link_bytes: super::MIN_LINK_BYTES,
+            min_link_bytes: 32 << 20,
             streams: 1,
             scanned_bytes: 8 << 20,
             share_percent: 50,

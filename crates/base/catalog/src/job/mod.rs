@@ -24,7 +24,6 @@ use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, PhysicalM
 #[cfg(test)]
 pub(crate) use lifecycle::tests::{all_events, terms};
 pub use lifecycle::{JobEvent, JobRefusal};
-pub use link::MIN_LINK_BYTES;
 pub use migrator::MigratorOptions;
 pub use progress::JobProgress;
 pub use step::{Closed, ImportView, JobStep, Observed, SourceView, WaitingFor, next_step};

@@ -17,7 +17,7 @@ use apply::Reading;
 pub(crate) use apply::{APPLY_SATURATED_PERCENT, APPLY_SPARE_PERCENT};
 pub(crate) use backoff::Attempt;
 use backoff::Backoff;
-use drover_catalog::job::JobPhase;
+use drover_catalog::job::{JobPhase, MigratorOptions};
 use drover_catalog::{Catalog, GroupState, PLANNER_ACTOR, PolicySetting, ReplicaState, Route};
 use drover_types::{GroupId, JobId, NodeId, RouteId};
 use drover_wire::proto::v1;
@@ -53,8 +53,8 @@ pub struct Observations {
     /// The splits for CPU that have not passed their check.
     pub(crate) trials: Vec<Trial>,
     pub(crate) backoff: Backoff,
-    /// `None` stands for the migrator's default.
-    pub(crate) jobs_at_once: Option<usize>,
+    /// The settings of the migrator, which runs on the planner's node.
+    pub(crate) migrator: MigratorOptions,
 }
 
 /// The progress of a move.
@@ -87,9 +87,9 @@ impl Stopwatch {
 }
 
 impl Observations {
-    /// The memory of a planner on a node whose migrator copies `jobs_at_once` ranges at a time.
-    pub fn new(jobs_at_once: usize) -> Self {
-        Self { jobs_at_once: Some(jobs_at_once), ..Self::default() }
+    /// The memory of a planner on a node whose migrator has these settings.
+    pub fn new(migrator: MigratorOptions) -> Self {
+        Self { migrator, ..Self::default() }
     }
 
     /// Adds the catalog's heartbeats and a poll of all nodes. A status with `error` set is a failed poll. `statuses`

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use bytesize::ByteSize;
-use drover_catalog::{GroupState, PolicySetting, features};
-use drover_types::NodeId;
+use drover_catalog::{GroupState, PolicySetting};
+use drover_types::{GroupId, NodeId};
 
 use super::piece::{self, Piece};
 use super::undo;
@@ -173,9 +173,12 @@ pub(super) fn pending_group(round: &Round) -> Option<String> {
 /// Refuses to move a replica of a group that waits to split, or of the new group that it waits for. The split could
 /// then no longer link its files.
 pub(super) fn check_not_awaited(round: &Round, group: &Group) -> Result<(), String> {
-    let is_new = group.is_empty() && group.placement.automatic;
-    let is_awaited = round.splitting.contains(&group.id) || (is_new && !round.splitting.is_empty());
-    match is_awaited && round.cluster.catalog.at_least(features::LINKED_MOVES) {
+    let may_link = |id: &GroupId| round.cluster.groups[id].figures.bytes.is_some_and(|bytes| round.may_link(bytes));
+    let is_awaited = match group.is_empty() && group.placement.automatic {
+        true => round.splitting.iter().any(may_link),
+        false => round.splitting.get(&group.id).is_some_and(may_link),
+    };
+    match is_awaited {
         true => Err(format!("group {} stays on its nodes for a split", group.id)),
         false => Ok(()),
     }

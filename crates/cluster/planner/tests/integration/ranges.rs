@@ -1,9 +1,9 @@
 //! Splits, merges and the planner's own jobs.
 
 use drover_catalog::PolicySetting::{GroupCooldown, MaxReplicasPerNode, MergeAfter, Mode, Moves};
-use drover_catalog::job::{JobEvent, JobOptions};
+use drover_catalog::job::{JobEvent, JobOptions, MigratorOptions};
 use drover_catalog::{CatalogCommandKind as Kind, StartJob};
-use drover_planner::is_idle;
+use drover_planner::{Observations, is_idle};
 use drover_types::{GroupId, JobEpoch, JobId, RouteId};
 use drover_wire::proto::v1;
 
@@ -67,6 +67,16 @@ fn a_split_stays_on_its_nodes_to_link_its_files_and_replicas_move_afterwards() {
     world.settle(20);
     assert_eq!(world.owners(), [2, 3]);
     assert_eq!(spread(&world.replica_counts()), 1, "{}", world.layout());
+}
+
+#[test]
+fn a_split_below_the_configured_size_of_a_link_starts_on_the_best_nodes() {
+    let mut world = World::with_links(7, &[&[4, 5, 6], ABC]);
+    world.observations = Observations::new(MigratorOptions { min_link_bytes: 16 * GIB, ..MigratorOptions::default() });
+    world.size(2, 11 * GIB);
+    world.run_until("create-group");
+    let first_nodes = &world.catalog.placement(GroupId(3)).first_nodes;
+    assert!(first_nodes.iter().any(|node| node.0 == 7), "{}", world.history());
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use drover_catalog::PolicySetting::{GroupCooldown, MergeAfter, Mode, Moves, ReplicaChanges};
 use drover_catalog::ReplicaState;
+use drover_catalog::job::MigratorOptions;
 use drover_planner::{Observations, Rule};
 use drover_types::NodeId;
 use drover_wire::proto::v1;
@@ -158,7 +159,7 @@ fn moves_on_separate_nodes_run_at_once() {
         let mut world = World::new(nodes, &groups.iter().map(|group| &group[..]).collect::<Vec<_>>());
         (2..=7).for_each(|group| world.size(group, 9 * GIB));
         limit.into_iter().for_each(|limit| world.set(Moves, limit));
-        world.observations = Observations::new(jobs_at_once);
+        world.observations = Observations::new(MigratorOptions { jobs_at_once, ..MigratorOptions::default() });
         world.speed = 0.0;
         world.run(3);
         assert_eq!(world.count("move"), expected, "{nodes} nodes, {limit:?}: {:#?}", world.log);

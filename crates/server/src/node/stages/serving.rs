@@ -34,8 +34,7 @@ impl Serving {
     ) -> Result<Self, NodeError> {
         let member = Member::new(&disk.data, record, Arc::clone(&peers.front));
         forks::serve(&peers.pool, &status.nodes, &disk.log);
-        let jobs_at_once = config.migrator_options().jobs_at_once;
-        let planner = PlannerDriver::new(Arc::clone(&status.nodes), config.job_options(), jobs_at_once);
+        let planner = PlannerDriver::new(Arc::clone(&status.nodes), config.job_options(), config.migrator_options());
         let service = Arc::clone(&peers.service);
         let (grpc, health) = serve::server(config, Arc::clone(&planner), service, Arc::clone(&member), &ports.ingress)?;
         let listeners = ports.optional.iter().map(|port| port.listener.clone()).collect();
