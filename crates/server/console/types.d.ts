@@ -186,6 +186,7 @@ type Job = KeyRange & {
   phase: string;
   paused: boolean;
   handed_over: boolean;
+  linked: boolean;
   source_group: number;
   target_group: number;
   max_pause_ms: number;

@@ -32,12 +32,13 @@ pub fn encode_job(job: &SplitJob) -> v1::SplitJob {
         changed_unix_ms: job.changed.unix_ms(),
         starts: job.starts,
         fences: job.fences,
-        rows: job.base.map(|base| base.rows),
+        rows: job.base.filter(|_| !job.is_linked()).map(|base| base.rows),
         own_route: job.own_route.map_or(0, |route| route.0),
         handed_over_version: job.handover.map_or(0, |handover| handover.version.0),
         failure,
         pauses: job.pauses.iter().map(encode_pause).collect(),
         copied: job.copied.map(|CopyTime { bytes, ms }| v1::SplitJobCopyTime { bytes, ms }),
+        linked: job.is_linked(),
     }
 }
 

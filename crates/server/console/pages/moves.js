@@ -29,6 +29,7 @@ function ended({ jobs }) {
     ["Groups", (job) => `${job.source_group} → ${job.target_group}`],
     ["Started by", (job) => job.actor],
     ["Ended", (job) => dateTime(job.changed_unix_ms)],
+    ["Method", (job) => (job.linked ? "Linked files" : "Copy")],
     ["Duration", (job) => duration(job.changed_unix_ms - job.created_unix_ms), "figure"],
     ["Write pauses", (job) => pauses(job, "write_us") || "none", "figure"],
     ["Read pauses", (job) => pauses(job, "read_us") || "none", "figure"],

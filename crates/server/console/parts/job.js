@@ -67,6 +67,7 @@ export function liveJob(job) {
     at >= 0 && h("ol.phases", {}, steps),
     lastFailure(job),
     facts({
+      Files: job.linked && "linked, so only new writes are copied",
       Copied: [bytes(progress?.bytes_copied), hasTotal && ` of about ${bytes(progress.bytes_total)}`],
       Rate: copying?.bytes_per_second ? `${bytes(copying.bytes_per_second)}/s (${limit})` : limit,
       "Time left": copying && duration(copying.eta_ms),

@@ -130,16 +130,11 @@ impl Fixture {
     }
 }
 
-/// Only a copy scans the range and counts its rows.
-fn was_linked(job: &SplitJob) -> bool {
-    job.rows == Some(0)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_split_into_an_empty_group_copies_no_row() {
     let fixture = Fixture::start().await;
     let job = fixture.finish(fixture.begin().await).await;
-    assert!(was_linked(&job) && job.copied.is_none(), "{job:?}");
+    assert!(job.linked && job.rows.is_none() && job.copied.is_none(), "{job:?}");
     assert!(!fixture.has_logged(COPIED) && !fixture.has_logged(INSTALLED));
     fixture.assert_intact().await;
     let range_bytes = ROWS * VALUE_BYTES as u64;
@@ -164,7 +159,7 @@ async fn a_watch_sees_each_write_across_a_link_a_restart_and_a_merge_back() {
     let job = fixture.begin_until(driver, Place::LinkMarked).await;
     fixture.put("y/2 after the mark".to_owned()).await;
     fixture.release(driver);
-    assert!(was_linked(&fixture.finish(job).await));
+    assert!(fixture.finish(job).await.linked);
     fixture.put("y/3 in the target".to_owned()).await;
 
     fixture.cluster.kill_all().unwrap();
@@ -214,10 +209,10 @@ async fn a_link_survives_a_crash_at_each_of_its_steps() {
         fixture.release(victim);
         node.start().unwrap();
         let job = fixture.finish(job).await;
-        assert!(links.is_none_or(|links| links == was_linked(&job)), "{point} on node {victim}: {job:?}");
+        assert!(links.is_none_or(|links| links == job.linked), "{point} on node {victim}: {job:?}");
         fixture.assert_intact().await;
         // The source has other keys, so the way back is a copy. It leaves the target empty again.
-        assert!(!was_linked(&fixture.finish(fixture.begin().await).await));
+        assert!(!fixture.finish(fixture.begin().await).await.linked);
     }
     assert!(!fixture.has_logged(INSTALLED));
 }
@@ -228,7 +223,7 @@ async fn a_move_copies_its_rows_while_a_node_is_down() {
     let fixture = Fixture::start().await;
     let [driver, down, _] = fixture.spread().await;
     fixture.cluster.node(down).kill().unwrap();
-    assert!(!was_linked(&fixture.finish(fixture.begin().await).await));
+    assert!(!fixture.finish(fixture.begin().await).await.linked);
     let log = fixture.cluster.node(driver).log();
     assert!(log.lines().any(|line| line.contains(COPIED) && line.contains(&format!("node {down}"))), "{log}");
     fixture.cluster.node(down).start().unwrap();
@@ -244,7 +239,7 @@ async fn a_replica_that_missed_the_entry_uses_its_files_or_gets_a_snapshot() {
         let job = fixture.begin_until(driver, Place::LinkStaged).await;
         fixture.cluster.node(down).kill().unwrap();
         fixture.release(driver);
-        assert!(was_linked(&fixture.finish(job).await));
+        assert!(fixture.finish(job).await.linked);
         fixture.put("y/later".to_owned()).await;
         if are_lost {
             std::fs::remove_dir_all(fixture.dir(down, TARGET).join("links")).unwrap();
@@ -259,7 +254,7 @@ async fn a_replica_that_missed_the_entry_uses_its_files_or_gets_a_snapshot() {
 #[ignore = "deep tier"]
 async fn a_replica_that_joins_after_the_link_gets_a_snapshot() {
     let mut fixture = Fixture::start().await;
-    assert!(was_linked(&fixture.finish(fixture.begin().await).await));
+    assert!(fixture.finish(fixture.begin().await).await.linked);
     let new = fixture.cluster.join().await.unwrap();
     let client = &fixture.shuttle.client;
     eventually("the replica to be added", async || client.add_replica(TARGET, new, ACTOR).await).await;
@@ -279,7 +274,7 @@ async fn a_move_copies_its_rows_if_a_replica_joins_just_before_the_link() {
     eventually("the replica to be added", async || client.add_replica(TARGET, new, ACTOR).await).await;
     assert_eq!(stable_voters(client, TARGET).await, [1, 2, 3, 4]);
     fixture.release(driver);
-    assert!(!was_linked(&fixture.finish(job).await));
+    assert!(!fixture.finish(job).await.linked);
     assert!(fixture.has_logged("a new replica of group 3 has not linked the files"));
     fixture.assert_intact().await;
 }
@@ -296,7 +291,7 @@ async fn an_abandoned_link_leaves_no_files_and_no_rows() {
         assert_eq!(fixture.shuttle.ended(job, TIMEOUT).await.unwrap(), JobPhase::Abandoned);
         fixture.assert_intact().await;
     }
-    assert!(was_linked(&fixture.finish(fixture.begin().await).await));
+    assert!(fixture.finish(fixture.begin().await).await.linked);
     fixture.assert_intact().await;
 }
 
@@ -304,7 +299,7 @@ async fn an_abandoned_link_leaves_no_files_and_no_rows() {
 #[ignore = "deep tier"]
 async fn both_replicas_that_share_a_damaged_file_are_rebuilt() {
     let fixture = Fixture::with(builder().set("storage.scrub_interval_ms", 500)).await;
-    assert!(was_linked(&fixture.finish(fixture.begin().await).await));
+    assert!(fixture.finish(fixture.begin().await).await.linked);
     fixture.assert_intact().await;
     let node = NodeId(2);
     let shared = table(fixture.cluster.node(node), TARGET);
@@ -327,7 +322,7 @@ async fn a_small_range_is_copied() {
     let client = cluster.client().await.unwrap().with_deadline(TIMEOUT);
     cluster_version(&client, OWN_VERSION).await;
     let fixture = Fixture::load(cluster, client).await;
-    assert!(!was_linked(&fixture.finish(fixture.begin().await).await));
+    assert!(!fixture.finish(fixture.begin().await).await.linked);
     assert!(fixture.has_logged("smaller than migration.min_link_bytes"));
 }
 
@@ -341,7 +336,7 @@ async fn a_cluster_that_is_frozen_at_the_last_release_copies() {
     cluster.wait_ready(TIMEOUT).await.unwrap();
     cluster.lead(GroupId::DEFAULT, mixed::NEW, TIMEOUT).await.unwrap();
     let fixture = Fixture::load(cluster, client).await;
-    assert!(!was_linked(&fixture.finish(fixture.begin().await).await));
+    assert!(!fixture.finish(fixture.begin().await).await.linked);
     assert!(fixture.has_logged("the cluster version is below 0.9"));
     let shards: BTreeSet<u64> =
         fixture.shuttle.client.routes().await.unwrap().routes.iter().map(|route| route.shard_id).collect();

@@ -47,6 +47,7 @@ fn job(keys: &RouteKeys, job: &SplitJob) -> Value {
         "starts": job.starts,
         "fences": job.fences,
         "actor": job.actor,
+        "linked": job.linked,
         "rows": job.rows,
         "own_route": present(job.own_route),
         "handed_over_version": present(job.handed_over_version),

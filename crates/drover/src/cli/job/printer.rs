@@ -45,7 +45,7 @@ impl Printer {
                 self.keys.format_end(job.end.as_deref()),
                 job.source_group.to_string(),
                 job.target_group.to_string(),
-                progress.map_or_else(|| "-".to_owned(), copied),
+                if job.linked { "linked".to_owned() } else { progress.map_or_else(|| "-".to_owned(), copied) },
                 format_time(job.created_unix_ms),
                 job.actor.clone(),
                 remark(status),
@@ -91,6 +91,9 @@ impl Printer {
         }
         for pause in &job.pauses {
             output.line(&pause_line(job, pause))?;
+        }
+        if job.linked {
+            output.line("linked the range's files, so only the writes during the move are copied")?;
         }
         match (&status.progress, &job.copied) {
             (Some(progress), _) => {

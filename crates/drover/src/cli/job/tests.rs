@@ -100,6 +100,18 @@ fn copy_time_is_shown_when_there_is_no_live_progress() {
 }
 
 #[test]
+fn every_view_of_a_linked_job_says_so() {
+    let done = SplitJob { phase: JobPhase::Done.into(), linked: true, ..job() };
+    assert_eq!(headline(&done), "job 7 from group 2 to group 3: done, files linked");
+    let text = printed(|output| TEXT.job(output, done.clone()));
+    assert!(text.ends_with("\nlinked the range's files, so only the writes during the move are copied\n"), "{text}");
+    let jobs = [SplitJobStatus { job: Some(done.clone()), progress: None }];
+    assert!(printed(|output| TEXT.list(output, &jobs)).contains(" linked "));
+    let json: Value = serde_json::from_str(&printed(|output| JSON.job(output, done))).unwrap();
+    assert_eq!(json["linked"], true);
+}
+
+#[test]
 fn jobs_are_listed_as_text_and_json() {
     let jobs = [SplitJobStatus { job: Some(job()), progress: Some(progress()) }];
     let text = printed(|output| TEXT.list(output, &jobs));

@@ -18,6 +18,7 @@ pub fn is_paused(job: &SplitJob) -> bool {
 /// Summarizes a job's id, groups and phase.
 pub fn headline(job: &SplitJob) -> String {
     let paused = if is_paused(job) { ", paused" } else { "" };
+    let linked = if job.linked { ", files linked" } else { "" };
     let failure = match &job.failure {
         Some(failure) if job.phase() == JobPhase::Failed => format!(": {}", failure.why),
         Some(_) | None => String::new(),
@@ -25,7 +26,7 @@ pub fn headline(job: &SplitJob) -> String {
     let source = job.source_group;
     let target = job.target_group;
     let phase = phase_name(job.phase());
-    format!("job {} from group {source} to group {target}: {phase}{paused}{failure}", job.job_id)
+    format!("job {} from group {source} to group {target}: {phase}{linked}{paused}{failure}", job.job_id)
 }
 
 /// Describes a job's progress.

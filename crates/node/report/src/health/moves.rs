@@ -20,7 +20,7 @@ pub fn warnings(jobs: &[SplitJobStatus], now_ms: u64) -> impl Iterator<Item = St
 fn waiting(status: &SplitJobStatus, now_ms: u64) -> Option<String> {
     let job = status.job.as_ref()?;
     let progress = status.progress.as_ref()?;
-    let is_copied = job.phase() == Phase::Backfill && !job.paused && job.rows.is_some();
+    let is_copied = job.phase() == Phase::Backfill && !job.paused && (job.linked || job.rows.is_some());
     let misses = progress.projected_pause_ms > job.max_pause_ms.into() && !progress.waits_for.is_empty();
     (is_copied && misses && now_ms.saturating_sub(job.changed_unix_ms) >= WAITING_MS).then(|| {
         let id = job.job_id;

@@ -23,6 +23,8 @@ pub struct Job {
     paused: bool,
     /// Whether the target owns the range, so that the job can no longer be abandoned.
     handed_over: bool,
+    /// Whether the target has linked the source's files, so that the job copies only the writes that arrive meanwhile.
+    linked: bool,
     start: Key,
     end: Option<Key>,
     source_group: u64,
@@ -64,6 +66,7 @@ impl Job {
             phase: variant(job.phase().as_str_name()),
             paused: job.paused,
             handed_over: job.handed_over_version != 0,
+            linked: job.linked,
             start: Key(job.start),
             end: job.end.map(Key),
             source_group: job.source_group,
