@@ -171,7 +171,7 @@ impl Driver {
             self.event(job, JobEvent::fail(&why)).await?;
             return Ok(Some(StepResult::Next));
         }
-        let stores_busy = step == JobStep::Fence && observation.stores_are_busy() && state.can_wait();
+        let stores_busy = step == JobStep::Fence && observation.stores_are_busy() && state.waits_for_stores(job);
         if stores_busy && state.deferral.should_defer(DeferCause::Stores, now) {
             return Ok(Some(self.defer_fence(DeferCause::Stores, state)));
         }

@@ -85,6 +85,12 @@ impl DriverState {
         self.limit.is_none() && !self.falls_behind
     }
 
+    /// Whether the job's fence waits for flushes and compactions. Those of a copy soon end. A large store
+    /// is often compacting anyway, so waiting would make a link take longer the larger its source is.
+    pub(super) fn waits_for_stores(&self, job: &SplitJob) -> bool {
+        self.can_wait() && !job.is_linked()
+    }
+
     /// Whether a probe of duration `took` shows stable latency. Compares against the fastest commit only if the job can
     /// afford to wait.
     pub(super) fn is_stable(&self, took: Duration, max_pause: Duration) -> bool {
@@ -197,6 +203,14 @@ mod tests {
         assert!(!state.is_stable(ms(18), ms(100)));
         state.limit = Some(1 << 20);
         assert!(state.is_stable(ms(18), ms(100)));
+    }
+
+    #[test]
+    fn only_a_copy_waits_for_busy_stores() {
+        let state = DriverState::default();
+        let with_base = |base| SplitJob { base: Some(base), ..job(1, JobPhase::Backfill) };
+        assert!(state.waits_for_stores(&with_base(BaseChecksum { armed_at: 1, hash: 0, rows: 0 })));
+        assert!(!state.waits_for_stores(&with_base(BaseChecksum::OF_LINK)));
     }
 
     #[test]
