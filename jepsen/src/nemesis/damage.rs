@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_HEAD: usize = 69;
 const BATCH_HEAD: usize = 16;
 /// The directories whose files a node may never read again.
-const UNUSED_DIRS: [&str; 3] = ["tables", "snapshots", "untrusted"];
+const UNUSED_DIRS: [&str; 4] = ["tables", "links", "snapshots", "untrusted"];
 
 /// A way to corrupt a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

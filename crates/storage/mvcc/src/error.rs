@@ -88,7 +88,6 @@ impl StoreError {
     }
 
     /// Creates the error for a failed system call on `path`.
-    /// Describes a failure of the file system while doing `what` to `path`.
     pub fn io(what: &str, path: &Path, error: &std::io::Error) -> Self {
         let message = format!("{what} {}: {error}", path.display());
         match error.kind() {

@@ -30,11 +30,12 @@ pub(crate) const CATALOG_TAG: u8 = 0x04;
 /// Key prefix of the landmarks.
 const LANDMARKS_TAG: u8 = 0x0a;
 
-/// The rows that describe the group. The others describe the store's files: its format and its spans.
+/// The rows that describe the group. The others describe the store's files: its format and its spans. Later tags
+/// count as the group's, so that a link never brings an unknown row from its source.
 pub(crate) fn control_rows() -> [PhysicalRange; 2] {
     [
         PhysicalRange { lower: APPLIED_KEY.to_vec(), upper: Some(SPANS_KEY.to_vec()) },
-        PhysicalRange { lower: COMPARISON_KEY.to_vec(), upper: Some(vec![LANDMARKS_TAG + 1]) },
+        PhysicalRange { lower: COMPARISON_KEY.to_vec(), upper: Some(vec![u8::MAX]) },
     ]
 }
 

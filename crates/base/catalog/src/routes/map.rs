@@ -55,7 +55,7 @@ impl RouteMap {
     /// Builds a map from routes in any order.
     ///
     /// # Errors
-    /// If they do not tile the key space, an id is used twice, or two groups share a shard.
+    /// If they do not tile the key space, or an id is used twice.
     pub fn new(version: CatalogVersion, mut routes: Vec<Route>) -> Result<Self, RouteMapError> {
         routes.sort_by(|a, b| a.interval.start().cmp(b.interval.start()));
         let highest = routes.iter().map(|route| route.id).max().unwrap_or_default();
@@ -67,8 +67,6 @@ impl RouteMap {
     }
 
     /// Returns a new map with `delta` applied. Copies one chunk of routes and the chunk list.
-    ///
-    /// Checks bounds and ids. Only [`RouteMap::validate`] checks that each shard belongs to one group.
     ///
     /// # Errors
     /// If the delta does not follow this version, or would create a gap or an overlap.
