@@ -31,6 +31,7 @@ pub mod group;
 pub mod healing;
 pub mod history;
 pub mod identity;
+pub mod ingestion;
 pub mod latest;
 pub mod links;
 pub mod liveness;

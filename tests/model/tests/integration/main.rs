@@ -10,6 +10,7 @@ mod guards;
 mod healing;
 mod history;
 mod identity;
+mod ingestion;
 mod latest;
 mod links;
 mod move_model;
