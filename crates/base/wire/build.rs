@@ -30,6 +30,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "drover/v1/distribution.proto",
         "drover/v1/feed.proto",
         "drover/v1/history.proto",
+        "drover/v1/ingestion.proto",
         "drover/v1/init.proto",
         "drover/v1/internal.proto",
         "drover/v1/keyspaces.proto",

@@ -129,7 +129,15 @@ impl Inner {
 
     /// Picks the node for `key`, if possible another than `failed`.
     pub(crate) fn pick(&self, key: &[u8], failed: Option<&Arc<Node>>) -> Result<Arc<Node>, Error> {
-        let node = self.topology.load().pick(key, failed);
+        self.picked(self.topology.load().pick(key, failed))
+    }
+
+    /// Like [`Inner::pick`], for work that any node does as well as a leader.
+    pub(crate) fn pick_in_turn(&self, failed: Option<&Arc<Node>>) -> Result<Arc<Node>, Error> {
+        self.picked(self.topology.load().pick_preferring(None, failed))
+    }
+
+    fn picked(&self, node: Option<Arc<Node>>) -> Result<Arc<Node>, Error> {
         self.check_current()?;
         node.ok_or_else(|| Error::definite(Reason::Unavailable, "no node is known; nothing was sent or changed"))
     }

@@ -67,6 +67,7 @@ mod feed;
 pub mod fuzzing;
 mod holds;
 mod identity;
+mod ingest;
 mod init;
 mod jobs;
 mod keyspace;
@@ -99,6 +100,7 @@ pub use builder::{ClientBuilder, IdempotencyKeys};
 pub use changes::Changes;
 pub use client::{BatchGot, Client, CompareAndSet, Settled, WriteAnswer, WriteOptions};
 pub use cluster::{DigestComparison, Leadership};
+pub use drover_types::ingestion::{Declined, IngestOutcome, IngestPart, PackedRow, RowPacker, SortedRows};
 pub use drover_types::{
     CatalogVersion, Certainty, Change, ChangesCursor, ChangesPage, ChangesQuery, ClusterId, Detail, End, Entry, Error,
     Expectation, GroupId, HistoryId, Idempotency, Interval, JobId, Limits, LostMajority, NodeId, Reason, RouteId,

@@ -17,6 +17,7 @@ use drover_wire::proto::v1::diagnostics_client::DiagnosticsClient;
 use drover_wire::proto::v1::distribution_client::DistributionClient;
 use drover_wire::proto::v1::feeds_client::FeedsClient;
 use drover_wire::proto::v1::history_client::HistoryClient;
+use drover_wire::proto::v1::ingestion_client::IngestionClient;
 use drover_wire::proto::v1::init_client::InitClient;
 use drover_wire::proto::v1::keyspaces_client::KeyspacesClient;
 use drover_wire::proto::v1::merge_client::MergeClient;
@@ -315,6 +316,10 @@ impl Node {
 
     pub(crate) fn history(&self) -> HistoryClient<Link> {
         HistoryClient::new(self.connection.link()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    pub(crate) fn ingestion(&self) -> IngestionClient<Link> {
+        IngestionClient::new(self.connection.link())
     }
 
     pub(crate) fn objects(&self) -> ObjectsClient<Link> {

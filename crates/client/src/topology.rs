@@ -91,9 +91,13 @@ impl Topology {
 
     /// Picks the node for `key`: the cached leader unless it just failed, otherwise the next node in round-robin order.
     pub(crate) fn pick(&self, key: &[u8], avoid: Option<&Arc<Node>>) -> Option<Arc<Node>> {
+        self.pick_preferring(self.leader_slot(key).map(|slot| NodeId(slot.load(Ordering::Relaxed))), avoid)
+    }
+
+    /// Like [`Topology::pick`], for any `leader`. Without one, the nodes take turns.
+    pub(crate) fn pick_preferring(&self, leader: Option<NodeId>, avoid: Option<&Arc<Node>>) -> Option<Arc<Node>> {
         let allowed = |node: &Arc<Node>| !avoid.is_some_and(|avoid| Arc::ptr_eq(avoid, node));
         let usable = |node: &Arc<Node>| allowed(node) && !node.is_in_backoff();
-        let leader = self.leader_slot(key).map(|slot| NodeId(slot.load(Ordering::Relaxed)));
         if let Some(node) = leader.and_then(|id| self.by_id.get(&id)).filter(|node| usable(node)) {
             return Some(node.clone());
         }

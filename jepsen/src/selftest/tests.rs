@@ -153,6 +153,12 @@ const WITHOUT_MUTANT: &[Guard] = &[
     Guard::TableVerified,
     Guard::FlushBeforeIngest,
     Guard::TableOfThisShard,
+    // No mutant ingests rows.
+    Guard::IngestionFindsNoRows,
+    Guard::IngestionAvoidsMoves,
+    Guard::WriteCancelsClaim,
+    Guard::IngestionKnowsOwnRows,
+    Guard::IngestionIsWatched,
     // No mutant runs a watch.
     Guard::WatchWaitsForLocks,
     Guard::WatchWaitsForAllParts,

@@ -7,7 +7,7 @@ use drover_guards::Guard;
 use crate::root;
 
 /// Hazards are numbered from 1 to this value.
-const HAZARDS: u32 = 117;
+const HAZARDS: u32 = 118;
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(root().join(path)).unwrap()

@@ -21,6 +21,8 @@ pub const FEEDS_OUTLIVE_USERS: Version = Version::new(0, 9);
 pub const KEYSPACE_EXPECTATIONS: Version = Version::new(0, 9);
 /// An increment in a transaction has a time to live, which apply gives to a new counter.
 pub const TXN_INCREMENT_TTLS: Version = Version::new(0, 9);
+/// A log entry adds a table file of a client's rows, and a coordinator asks a leader for its timestamps.
+pub const INGESTION: Version = Version::new(0, 9);
 /// A coordinator asks a leader to wait for the end of a reservation that has refused a blind write.
 pub const RESERVATION_WAITS: Version = Version::new(0, 9);
 /// A snapshot's offer may list files whose checksums follow in a later offer.

@@ -729,7 +729,8 @@ guards! {
         "drover-mvcc" "table::dir::tests::damaged_content_is_neither_accepted_nor_served";
     /// H75: after a crash, a replayed entry would read the rows of a later table.
     FlushBeforeIngest:
-        "drover-fsm::integration" "moving::tables::no_entry_that_reads_the_rows_of_a_later_table_is_replayed";
+        "drover-fsm::integration" "moving::tables::no_entry_that_reads_the_rows_of_a_later_table_is_replayed",
+        "drover-fsm::integration" "ingestion::a_replay_that_meets_the_rows_of_its_file_decides_as_the_first_apply";
     /// H75: a late file of a discarded copy would count towards the copy in the new shard.
     TableOfThisShard:
         "drover-fsm::integration" "moving::tables::a_refused_table_adds_no_rows";
@@ -754,6 +755,24 @@ guards! {
     /// H117: a link would replace the rows of the target's other ranges.
     LinkIntoEmptyGroup:
         "drover-fsm::integration" "moving::links::only_an_unused_import_of_an_empty_group_is_linked";
+
+    // Ingestions.
+
+    /// H118: a file's rows would hide a write that was acknowledged, or a late sender would undo a deletion.
+    IngestionFindsNoRows:
+        "drover-fsm::integration" "ingestion::a_file_enters_only_an_interval_that_is_empty_since_its_snapshot";
+    /// H118: a move's copy would lack a file's rows.
+    IngestionAvoidsMoves:
+        "drover-fsm::integration" "ingestion::a_range_that_is_moving_takes_no_file";
+    /// H118: a file's rows would appear below the timestamp at which an entry has found their keys absent.
+    WriteCancelsClaim:
+        "drover-coordinator::integration" "ingestion::an_entry_that_reads_a_claimed_interval_cancels_the_claim";
+    /// H75: a replica that crashed would refuse the entry whose rows it has already.
+    IngestionKnowsOwnRows:
+        "drover-fsm::integration" "ingestion::a_replay_that_meets_the_rows_of_its_file_decides_as_the_first_apply";
+    /// H68: a watch would miss a file's rows.
+    IngestionIsWatched:
+        "drover-fsm::integration" "ingestion::a_watch_of_the_interval_is_woken_and_gets_each_row_once";
 
     // Holds and changes.
 

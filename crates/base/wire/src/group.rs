@@ -1,6 +1,7 @@
 use bytes::Bytes;
 use drover_catalog::RouteDelta;
 use drover_catalog::job::{BaseChecksum, JobProgress};
+use drover_types::ingestion::{Claim, ClaimRequest};
 use drover_types::{
     CatalogVersion, Entry, Error, GroupId, Idempotency, Interval, JobEpoch, JobId, KeyspaceStep, Outcome, ReadOp,
     ReadReply, Reason, ScanCursor, ScanLimits, ScanPage, ScanRequest, ShardId, Summary, Timestamp, Versioned, WriteOp,
@@ -12,6 +13,7 @@ use crate::changes::{
     decode_changes_page, decode_changes_query, decode_cursor, encode_changes_page, encode_changes_query, encode_cursor,
 };
 use crate::error::{error_to_status_bytes, status_bytes_to_error};
+use crate::ingestion::{decode_claim, decode_claim_request, encode_claim, encode_claim_request};
 use crate::jobs::{decode_job_progress, encode_job_progress};
 use crate::keyspace_state::{decode_keyspace_step, encode_keyspace_step};
 use crate::operation::{decode_operation, encode_operation};
@@ -35,6 +37,12 @@ pub enum GroupOp {
     Write(WriteOp),
     /// A read, with the catalog version that was used to route it.
     Read { op: ReadOp, observed_version: Option<CatalogVersion> },
+    /// Begins an ingestion. Leader only; the claim is kept in memory.
+    Claim(ClaimRequest),
+    /// Logs an encoded `drover.storage.v1.Ingestion` under its claim, and responds with [`GroupReply::Moved`].
+    Ingest { command: Bytes },
+    /// Ends the claim with this first timestamp, unless it is being logged. Responds with [`GroupReply::Moved`].
+    ReleaseClaim { first_ts: Timestamp },
     /// Returns the digest at this log index, waiting if necessary. Index zero makes the leader take a new digest.
     Digest { index: u64 },
     /// Returns the ownership and size of these ranges. Leader only.
@@ -173,6 +181,8 @@ pub enum GroupReply {
     Written(Outcome),
     /// Response to [`GroupOp::Read`].
     Read(ReadReply),
+    /// Response to [`GroupOp::Claim`].
+    Claimed(Claim),
     /// Response to [`GroupOp::Digest`].
     Digest(GroupDigest),
     /// Response to [`GroupOp::Describe`], in request order.
@@ -209,6 +219,9 @@ pub fn encode_group_request(call: &GroupCall) -> v1::GroupRequest {
             (op.observed_version, Body::Write(v1::GroupWrite { operation }))
         }
         GroupOp::Read { op, observed_version } => (*observed_version, encode_read(op)),
+        GroupOp::Claim(request) => (Some(request.observed_version), Body::Claim(encode_claim_request(request))),
+        GroupOp::Ingest { command } => (None, Body::Ingest(command.clone())),
+        GroupOp::ReleaseClaim { first_ts } => (None, Body::ReleaseClaim(first_ts.raw())),
         GroupOp::Digest { index } => (None, Body::Digest(v1::GroupDigest { index: *index })),
         GroupOp::Describe { intervals } => {
             (None, Body::Describe(v1::GroupDescribe { ranges: intervals.iter().map(encode_range).collect() }))
@@ -306,6 +319,9 @@ pub fn decode_group_request(request: v1::GroupRequest) -> Result<GroupCall, Wire
             role: decode_role(status.role)?,
         }),
         Body::Locks(locks) => read(ReadOp::Locks { interval: decode_range(locks.range)?, limit: locks.limit }),
+        Body::Claim(claim) => GroupOp::Claim(decode_claim_request(claim, observed_version)?),
+        Body::Ingest(command) => GroupOp::Ingest { command },
+        Body::ReleaseClaim(raw) => GroupOp::ReleaseClaim { first_ts: Timestamp::from_raw(raw) },
         Body::Digest(v1::GroupDigest { index }) => GroupOp::Digest { index },
         Body::Describe(v1::GroupDescribe { ranges }) => GroupOp::Describe {
             intervals: ranges.into_iter().map(|range| decode_range(Some(range))).collect::<Result<_, _>>()?,
@@ -465,6 +481,7 @@ pub fn encode_group_response(result: Result<GroupReply, Error>) -> v1::GroupResp
         Ok(GroupReply::Read(ReadReply::Locks { locks, resume })) => {
             Body::Locks(v1::GroupLocked { locks: locks.iter().map(encode_lock).collect(), resume })
         }
+        Ok(GroupReply::Claimed(claim)) => Body::Claimed(encode_claim(claim)),
         Ok(GroupReply::Digest(GroupDigest { index, digest, rows })) => {
             Body::Digest(v1::GroupDigested { index, digest: Bytes::copy_from_slice(&digest.to_be_bytes()), rows })
         }
@@ -570,6 +587,7 @@ fn decode_body(response: v1::GroupResponse) -> Result<Result<GroupReply, Error>,
             let locks = locks.into_iter().map(decode_lock).collect::<Result<_, _>>()?;
             read(ReadReply::Locks { locks, resume })
         }
+        Body::Claimed(claim) => Ok(Ok(GroupReply::Claimed(decode_claim(claim)?))),
         Body::Digest(v1::GroupDigested { index, digest, rows }) => {
             let digest = digest.as_ref().try_into().map_err(|_| WireError::Malformed("digest"))?;
             Ok(Ok(GroupReply::Digest(GroupDigest { index, digest: u128::from_be_bytes(digest), rows })))

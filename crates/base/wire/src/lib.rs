@@ -28,6 +28,7 @@ mod changes;
 mod error;
 mod error_detail;
 mod group;
+mod ingestion;
 mod jobs;
 mod keyspace_state;
 mod lineage;
@@ -58,6 +59,7 @@ pub use group::{
     CatalogPart, GroupCall, GroupDigest, GroupOp, GroupReply, OwnershipFacts, RangeFacts, decode_group_request,
     decode_group_response, encode_group_request, encode_group_response, encode_ownership, take_newer_routes,
 };
+pub use ingestion::{decode_ingest_parts, encode_ingest_part};
 pub use jobs::{decode_job_progress, decode_phase, encode_job, encode_job_progress, encode_phase};
 pub use keyspace_state::{
     decode_fence, decode_freed_prefix, decode_keyspace_location, decode_keyspace_step, decode_keyspaces,

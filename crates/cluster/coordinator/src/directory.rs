@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drover_fsm::moving::{LinkId, MoveStep};
-use drover_fsm::{decode_move_command, encode_move_facts};
+use drover_fsm::{Ingestion, decode_move_command, encode_move_facts};
 use drover_raftgroup::Group;
 use drover_types::{Error, GroupId, NodeId, Reason};
 use drover_wire::proto::v1::VoteCount;
@@ -141,6 +141,16 @@ impl GroupDirectory {
                 GroupOp::Digest { index } => {
                     let (index, digest, rows) = Box::pin(group.digest_at(index, deadline)).await?;
                     GroupReply::Digest(GroupDigest { index, digest, rows })
+                }
+                GroupOp::Claim(request) => GroupReply::Claimed(group.claim_interval(request, deadline).await?),
+                GroupOp::Ingest { command } => {
+                    let ingestion = Ingestion::from_bytes(command)?;
+                    Arc::clone(&group).ingest(ingestion, deadline).await?;
+                    GroupReply::Moved(true)
+                }
+                GroupOp::ReleaseClaim { first_ts } => {
+                    group.release_claim(first_ts)?;
+                    GroupReply::Moved(true)
                 }
                 GroupOp::Describe { intervals } => {
                     GroupReply::Described(Box::pin(group.describe_ranges(&intervals, deadline)).await?)

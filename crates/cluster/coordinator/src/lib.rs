@@ -26,7 +26,7 @@
 //!   an argument. `clippy.toml` enforces this. Only async I/O drivers read the clock, each under its own
 //!   `#[expect(clippy::disallowed_methods)]`. Do not wrap the clock in a helper that any code could call.
 //!
-//! This crate knows nothing of storage, the Raft log or gRPC.
+//! This crate knows nothing of the Raft log or gRPC, and of storage only how to build an ingestion's table file.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests may read the clock"))]
 
@@ -40,6 +40,7 @@ mod directory;
 mod dispatch;
 pub mod feeds;
 mod history;
+mod ingestion;
 mod job_board;
 mod join;
 pub mod keyspace;
@@ -72,6 +73,7 @@ pub use coordinator::Coordinator;
 pub use directory::{GroupDirectory, Replica};
 pub use dispatch::{Attempts, CallError, Dispatcher};
 pub use drover_raftgroup::auxiliary_id;
+pub use ingestion::IngestTarget;
 pub use job_board::JobBoard;
 pub use join::JoinOutcome;
 pub use options::CoordinatorOptions;

@@ -1,13 +1,21 @@
 //! Sends a table file to a group's replicas ahead of its entry, so that clients' entries do not wait behind a fetch.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use drover_fsm::codec::table::encode_id;
+use drover_mvcc::TableId;
 use drover_types::{Error, GroupId, NodeId, Reason};
+use drover_wire::proto::v1::WriteTableRequest;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
 use crate::dispatch::Dispatcher;
+
+/// The bytes per request of a file that is not paced.
+const PART_BYTES: usize = 1 << 20;
+const PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Dispatcher {
     /// Runs `send_to` for each connected replica of `group`, and returns once the file is durable on the leader and a
@@ -45,6 +53,31 @@ impl Dispatcher {
             Ok(())
         }
         .boxed()
+    }
+
+    /// Sends a file to one replica as fast as that takes it.
+    #[expect(clippy::disallowed_methods, reason = "I/O driver: sets request deadlines")]
+    pub(crate) async fn send_table_to(
+        &self,
+        node: NodeId,
+        group: GroupId,
+        id: TableId,
+        content: &Bytes,
+    ) -> Result<(), Error> {
+        let mut offset = 0;
+        while offset < id.bytes {
+            let mut data = content.slice(offset as usize..);
+            data.truncate(PART_BYTES);
+            offset = if node == self.node() {
+                let replica = self.directory().serving(group)?;
+                replica.write_table_part(id, offset, data).await?
+            } else {
+                let request = WriteTableRequest { group_id: group.0, file: Some(encode_id(id)), offset, data };
+                let deadline = (Instant::now() + PART_TIMEOUT).into();
+                self.peers().write_table_part(node, request, deadline).await?.received_bytes
+            };
+        }
+        Ok(())
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::chunk_order::ChunkOrder;
+use crate::claims::Claims;
 use crate::key_queues::KeyQueues;
 use crate::load::LoadRecorder;
 use crate::pending::PendingRegistry;
@@ -28,6 +29,8 @@ pub struct Leadership {
     pub leader_id: LeaderId<u64, u64>,
     /// Writes in flight.
     pub pending: PendingRegistry,
+    /// Intervals that await a table file.
+    pub(crate) claims: Claims,
     /// The snapshots that need no new proof of leadership.
     pub(crate) proven: Proven,
     /// Ranges whose writes are throttled.
@@ -69,6 +72,7 @@ impl Leadership {
             term: leader_id.term,
             leader_id,
             pending: PendingRegistry::default(),
+            claims: Claims::default(),
             proven: Proven::default(),
             throttle: Throttle::default(),
             reservations: Reservations::default(),

@@ -11,7 +11,8 @@
 //!
 //! - A write registers its keys before it requests a timestamp. They stay registered until this replica has applied the
 //!   entry, or it is certain that nothing was or will be proposed.
-//! - Entries whose timestamps this leader requested are in the log in timestamp order.
+//! - Entries whose timestamps this leader requested are in the log in timestamp order. An ingestion may follow later
+//!   entries, but none that touches its interval.
 //! - No in-memory state outlives the leadership that created it. A proof for another term is invalid.
 //! - A restarted follower helps to elect no other leader for a lease plus the margin, and a restarted leader does not
 //!   resume its term.
@@ -30,6 +31,7 @@ mod catalog;
 mod catch_up;
 mod checksum;
 mod chunk_order;
+mod claims;
 mod cold;
 mod compared;
 mod contact;
@@ -38,6 +40,7 @@ mod fair;
 mod group;
 mod horizon;
 mod incomplete;
+mod ingestion;
 mod kept;
 mod key_queues;
 mod keyspace;

@@ -95,6 +95,8 @@ pub struct GroupOptions {
     pub learner_max_lag: u64,
     /// How long a leadership transfer may block admission while the target catches up.
     pub transfer_catch_up: Duration,
+    /// How long reads may have to wait for an ingestion's table file.
+    pub claim_grace: Duration,
     /// The length of each window in which a leader measures load. `None` disables the measurement.
     pub load_window: Option<Duration>,
     /// Limits the watch indexes of the replicas that share it.
@@ -159,6 +161,7 @@ impl Default for GroupOptions {
             max_held_requests: 10_000,
             learner_max_lag: 1_000,
             transfer_catch_up: Duration::from_millis(500),
+            claim_grace: Duration::from_secs(5),
             load_window: Some(Duration::from_secs(10)),
             watch: WatchBudget::new(64 << 20),
         }

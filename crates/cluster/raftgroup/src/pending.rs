@@ -13,6 +13,7 @@ use bytes::Bytes;
 use drover_types::{Interval, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 /// One log entry's worth of registered writes.
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ pub struct Slot {
     first_ts: AtomicU64,
     gone: AtomicBool,
     changed: Notify,
+    /// Cancelled by the first read that waits.
+    awaited: Option<CancellationToken>,
 }
 
 /// A write that a read has to wait for.
@@ -50,6 +53,9 @@ impl PendingWrite {
             changed.as_mut().enable();
             if self.is_resolved(at) {
                 return;
+            }
+            if let Some(awaited) = &self.slot.awaited {
+                awaited.cancel();
             }
             changed.await;
         }
@@ -115,7 +121,17 @@ pub struct Ticket {
 impl PendingRegistry {
     /// Registers the writes of one entry, in entry order. The caller must request their timestamps after this call.
     pub fn register(&self, footprints: Vec<Footprint>) -> Ticket {
-        let slot = Arc::<Slot>::default();
+        self.register_in(Arc::default(), footprints)
+    }
+
+    /// Like [`PendingRegistry::register`]. Also returns a token that is cancelled once the writes delay a read.
+    pub(crate) fn register_awaited(&self, footprints: Vec<Footprint>) -> (Ticket, CancellationToken) {
+        let awaited = CancellationToken::new();
+        let slot = Arc::new(Slot { awaited: Some(awaited.clone()), ..Slot::default() });
+        (self.register_in(slot, footprints), awaited)
+    }
+
+    fn register_in(&self, slot: Arc<Slot>, footprints: Vec<Footprint>) -> Ticket {
         let mut inner = self.inner.lock();
         for (offset, footprint) in (0..).zip(&footprints) {
             let write = PendingWrite { slot: Arc::clone(&slot), offset };

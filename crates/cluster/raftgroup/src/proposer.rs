@@ -398,6 +398,9 @@ impl Pipeline {
         // A leadership transfer holds back new entries. Wait before marking the writes as proposed, so that a caller
         // that times out meanwhile still gets a definite error.
         batch.leadership.admission().await;
+        // An ingestion may have lower timestamps than these writes, and no entry yet.
+        let ahead = batch.leadership.cancel_claims_of(batch.writes.iter().map(|write| &write.op.kind));
+        ahead.queued().await;
         let mut operations = Vec::with_capacity(batch.writes.len());
         let mut kept = Vec::with_capacity(batch.writes.len());
         for (commit_ts, write) in stamps.into_iter().zip(std::mem::take(&mut batch.writes)) {

@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 
 use drover_seams::blocking;
 use drover_types::{
-    CatalogVersion, Error, KeyRole, ReadOp, ReadReply, Reason, Reservation, TxnId, TxnStatus, TxnWrite, WriteKind,
-    WriteOp,
+    CatalogVersion, Error, Interval, KeyRole, ReadOp, ReadReply, Reason, Reservation, TxnId, TxnStatus, TxnWrite,
+    WriteKind, WriteOp,
 };
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -240,6 +240,11 @@ impl Reservations {
         }
         queue.iter().for_each(|slot| slot.note_admitted(kind));
         Ok(in_flight)
+    }
+
+    /// Whether an active reservation has a key of `interval`.
+    pub(crate) fn overlaps(&self, interval: &Interval) -> bool {
+        self.state.lock().queue.iter().any(|slot| slot.is_active() && slot.reservation.overlaps(interval))
     }
 
     fn is_holder(&self, id: TxnId) -> bool {

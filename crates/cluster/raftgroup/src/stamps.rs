@@ -109,6 +109,11 @@ pub fn check_decision(decide: &TxnDecide, keyspaces: &Keyspaces) -> Result<(), E
     decide.keys.iter().chain(&decide.remote).try_for_each(|key| check(decide.commit_ts, keyspaces.step_of(key)))
 }
 
+/// Refuses a series of timestamps unless all are multiples of a keyspace's `step`.
+pub fn check_all(issued: Issued, step: Option<u64>) -> Result<(), Error> {
+    check(issued.first, step).and_then(|()| check(issued.skip(1).first, step))
+}
+
 fn check(at: Timestamp, step: Option<u64>) -> Result<(), Error> {
     let is_between = step.is_some_and(|step| !at.raw().is_multiple_of(step));
     if is_between && guards::on(Guard::CommitHasRevision) { Err(off_step(at)) } else { Ok(()) }

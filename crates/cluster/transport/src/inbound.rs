@@ -182,7 +182,7 @@ pub(crate) fn may_change(request: &v1::GroupRequest) -> bool {
     use v1::group_request::Body;
     match request.body {
         Some(Body::Write(_) | Body::Catalog(_) | Body::MoveStep(_) | Body::ForgetJobs(_)) => true,
-        Some(Body::JoinIntervals(_) | Body::Keyspace(_)) => true,
+        Some(Body::JoinIntervals(_) | Body::Keyspace(_) | Body::Ingest(_)) => true,
         Some(
             Body::Get(_)
             | Body::BatchGet(_)
@@ -191,6 +191,8 @@ pub(crate) fn may_change(request: &v1::GroupRequest) -> bool {
             | Body::WatchRead(_)
             | Body::WatchPoll(_)
             | Body::LatestCommitTs(_)
+            | Body::Claim(_)
+            | Body::ReleaseClaim(_)
             | Body::Digest(_)
             | Body::Describe(_)
             | Body::ReadCatalog(_)

@@ -61,5 +61,5 @@ pub use ingress::Ingress;
 pub use memory::{Memory, Received};
 pub use port::{Connection, Port};
 pub use served::{Attachment, BacklogReporter, Backlogs, Large, PerAttachment, ServedKeyspace};
-pub use session::{Page, Reader, Reply, Session};
+pub use session::{IngestOffer, Page, Reader, Reply, Session};
 pub use watch::{WatchCommand, WatchLimits, WatchRequest, WatchUpdate, WatchUpdates};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use drover_types::Error;
+use tokio::sync::SemaphorePermit;
 
 use crate::Ingress;
 use crate::activity::Client;
@@ -54,6 +55,12 @@ impl Memory {
         }
         let _buffered = self.backlog().try_charge(buffered).ok_or_else(|| self.requests().refuse())?;
         self.received(Box::pin(self.requests().charge(bytes)).await)
+    }
+
+    /// Charges an ingestion's rows and their table file, once the earlier ingestions leave memory for them.
+    pub(crate) async fn receive_ingestion(&self, bytes: usize) -> Result<(Received, SemaphorePermit<'_>), Error> {
+        let turn = self.ingress().budget().ingestion_turn(bytes).await;
+        Ok((self.receive(bytes)?, turn))
     }
 
     /// Charges a request without a wait, and ends idle streams for as long as `try_charge` fails.

@@ -42,6 +42,7 @@ pub const RULES: &[(&str, Rule)] = &[
     ("/drover.v1.Kv/Settle", Keys),
     ("/drover.v1.Kv/Session", Keys),
     ("/drover.v1.History/Changes", Keys),
+    ("/drover.v1.Ingestion/Ingest", Keys),
     ("/drover.v1.Objects/ListObjects", Keys),
     ("/drover.v1.Objects/ReadObject", Keys),
     ("/drover.v1.Objects/ObjectHistory", Keys),

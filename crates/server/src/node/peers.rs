@@ -197,7 +197,7 @@ impl NodeService for PeerService {
 
     async fn held_group_call(&self, request: v1::GroupRequest) -> (v1::GroupResponse, Option<Held>) {
         use v1::group_request::Body;
-        if matches!(request.body, Some(Body::Write(_) | Body::Catalog(_)))
+        if matches!(request.body, Some(Body::Write(_) | Body::Ingest(_) | Body::Catalog(_)))
             && let Err(error) = drover_front::pause::check()
         {
             return (encode_group_response(Err(error)), None);
@@ -292,6 +292,9 @@ fn disk_use(op: &GroupOp) -> DiskUse {
             _ => DiskUse::Permanent,
         },
         GroupOp::Keyspace { step: KeyspaceStep::Backfill(_), .. } => DiskUse::Permanent,
+        GroupOp::Claim(_) => DiskUse::Permanent,
+        // The file has taken its space already.
+        GroupOp::Ingest { .. } | GroupOp::ReleaseClaim { .. } => DiskUse::Negligible,
         GroupOp::Keyspace { .. } | GroupOp::Catalog { .. } => DiskUse::Negligible,
         // Let running moves finish: their steps need almost no space and free more than they use.
         GroupOp::MoveStep { .. }

@@ -19,6 +19,7 @@ use drover_wire::proto::v1::compat_server::CompatServer;
 use drover_wire::proto::v1::distribution_server::DistributionServer;
 use drover_wire::proto::v1::feeds_server::FeedsServer;
 use drover_wire::proto::v1::history_server::HistoryServer;
+use drover_wire::proto::v1::ingestion_server::IngestionServer;
 use drover_wire::proto::v1::init_server::InitServer;
 use drover_wire::proto::v1::keyspaces_server::KeyspacesServer;
 use drover_wire::proto::v1::kv_server::KvServer;
@@ -44,6 +45,7 @@ use crate::services::balance::BalanceService;
 use crate::services::diagnostics::DiagnosticsService;
 use crate::services::feeds::FeedsService;
 use crate::services::history::HistoryService;
+use crate::services::ingestion::IngestionService;
 use crate::services::keyspaces::KeyspacesService;
 use crate::services::merge::MergeService;
 use crate::services::objects::ObjectsService;
@@ -110,6 +112,7 @@ pub fn server(
         .add_service(FeedsServer::new(FeedsService::new(config, Arc::clone(&front))))
         .add_service(HistoryServer::new(HistoryService(Arc::clone(&front), config.cluster.id)))
         .add_service(ObjectsServer::new(ObjectsService::new(Arc::clone(&front), Arc::clone(ingress))))
+        .add_service(IngestionServer::new(IngestionService).max_decoding_message_size(message_bytes))
         .add_service(internal)
         .add_service(InitServer::from_arc(member))
         .add_service(health_service)

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drover_catalog::feed::{FeedCommand, FeedName};
 use drover_catalog::job::{JobEvent, JobOptions};
 use drover_catalog::{CatalogCommand, CatalogCommandKind, HoldCommand, PlacementCommand, RequestId};
+use drover_types::ingestion::SortedRows;
 use drover_types::{
     CatalogVersion, ClusterId, End, Error, GroupId, Interval, JobId, Mutation, NodeId, RouteId, Timestamp, TxnUpdate,
 };
@@ -22,7 +23,7 @@ use super::cluster_id::check_cluster;
 use super::command::{actor, request_id};
 use super::jobs::filter::{JobFilter, decode_token, encode_token};
 use super::keyspaces::change::Change;
-use super::{auth, feeds, history, jobs, last_backups, merge, txn};
+use super::{auth, feeds, history, ingestion, jobs, last_backups, merge, txn};
 
 /// Whether the bytes are a `grpc-timeout` header.
 ///
@@ -270,8 +271,24 @@ pub fn unary_request(bytes: &[u8]) -> bool {
             is_feed_change(&Bytes::from_static(&[0; 16]), feeds::inherit_command(request.feeds))
         }),
         68 => read(bytes, |request: v1::RunRequest| request.step.is_some_and(is_step)),
+        69 | 70 => read(bytes, |request: v1::IngestRequest| request.body.is_some_and(is_ingest_request)),
         _ => false,
     }
+}
+
+/// Whether an offer or a chunk is valid. Asserts that a chunk's rows have exactly its bytes.
+fn is_ingest_request(body: v1::ingest_request::Body) -> bool {
+    let chunk = match body {
+        v1::ingest_request::Body::Offer(offer) => return ingestion::decode_offer(offer).is_ok(),
+        v1::ingest_request::Body::Rows(chunk) => chunk,
+    };
+    let mut rows = SortedRows::default();
+    if rows.append(chunk.clone()).is_err() {
+        return false;
+    }
+    assert_eq!(rows.iter().map(|row| row.packed_bytes()).sum::<usize>(), chunk.len());
+    assert_eq!(rows.iter().count(), rows.len());
+    true
 }
 
 fn is_feed_change(id: &Bytes, command: FeedCommand) -> bool {
@@ -538,6 +555,19 @@ pub fn unary_requests() -> Vec<Vec<u8>> {
             .encode_to_vec(),
         v1::RunRequest { step: Some(Step::Write(v1::RunWrite { mutations: vec![mutation] })), ..Default::default() }
             .encode_to_vec(),
+        v1::IngestRequest {
+            body: Some(v1::ingest_request::Body::Offer(v1::IngestOffer {
+                first_key: "a".into(),
+                last_key: "b".into(),
+                packed_bytes: 36,
+                ..Default::default()
+            })),
+        }
+        .encode_to_vec(),
+        v1::IngestRequest {
+            body: Some(v1::ingest_request::Body::Rows(Bytes::from_static(b"\0\0\0\x01\0\0\0\x01\0\0\0\0\0\0\0\x09kv"))),
+        }
+        .encode_to_vec(),
     ];
     (0u8..).zip(requests).map(|(call, request)| [&[call][..], &request].concat()).collect()
 }

@@ -4,7 +4,7 @@
 //!
 //! | services | kind | acts through |
 //! |---|---|---|
-//! | `kv`, `multiplex`, `objects`, `txn`, `transactions`, `reservations`, `activity`, `watch`, `feeds`, and `Changes` in `history` | data | the caller's session |
+//! | `kv`, `multiplex`, `objects`, `txn`, `transactions`, `reservations`, `activity`, `watch`, `feeds`, `ingestion`, and `Changes` in `history` | data | the caller's session |
 //! | `auth`, `balance`, `cluster`, `compat`, `distribution`, `history`, `keyspaces`, `merge` | management | the node's `Front` |
 //!
 //! A data method only translates between protobuf and a session. A management method reads the catalog, or validates its
@@ -34,6 +34,7 @@ pub(crate) mod feeds;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 pub(crate) mod history;
+pub(crate) mod ingestion;
 mod jobs;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;

@@ -42,6 +42,7 @@ impl Cost {
                 SCAN
             }
             Command::Move(command) if matches!(command.step, MoveStep::ImportLink(_)) => SCAN,
+            Command::Ingest(_) => SCAN,
             Command::Keyspace(KeyspaceStep::Backfill(changes), _) => changes.len() * LOOKUP,
             _ => LOOKUP,
         };

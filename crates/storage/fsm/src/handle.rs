@@ -15,6 +15,7 @@ use drover_types::{Error, GroupId, Interval, JobId, Reason, ShardId, Step};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::apply::AcceptedIngestion;
 use crate::cell::StateCell;
 use crate::codec::applied::Applied;
 use crate::codec::table;
@@ -306,6 +307,17 @@ impl Shared {
             Some(at) => self.tables.ingest_copy(table.file, store, &table.rows, interval, (&table.from[..], to), at),
             None => self.tables.ingest_between(table.file, store, &table.rows, interval, &table.from, to),
         }?)
+    }
+
+    /// Like [`Shared::ingest`], for a client's rows. Any earlier entry may have read their interval, so it always
+    /// flushes.
+    pub(crate) fn ingest_new(&self, accepted: &AcceptedIngestion) -> Result<(), ApplyError> {
+        if guards::on(Guard::FlushBeforeIngest) {
+            self.flush()?;
+        }
+        let AcceptedIngestion { ingestion, is_repeated } = accepted;
+        let current = self.cell.load();
+        Ok(self.tables.ingest_new(&ingestion.rows, current.home.store(), &ingestion.interval, *is_repeated)?)
     }
 
     /// Reports the error in `done`, if any, before it stops Raft.

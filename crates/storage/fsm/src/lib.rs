@@ -81,6 +81,7 @@ pub use codec::export::{
     decode_export, decode_exported, decode_import_request, decode_import_response, decode_move_facts, encode_export,
     encode_exported, encode_import_request, encode_import_response, encode_move_facts,
 };
+pub use codec::ingestion::Ingestion;
 pub use codec::lock::Lock;
 pub use codec::marker::Marker;
 pub use codec::moving::{decode_move_command, encode_move_command};

@@ -114,6 +114,9 @@ impl FsmStateMachine {
         if let Some((table, interval)) = prepared.table.take() {
             shared.ingest(&table, &interval)?;
         }
+        if let Some(accepted) = prepared.ingestion.take() {
+            shared.ingest_new(&accepted)?;
+        }
         // Log before publishing, so that these lines precede those of any task that acts on the change.
         prepared.changes.iter().for_each(|change| change.log(shared.group));
         log_writes(shared.group, &pending.entries, &prepared.replies);

@@ -22,7 +22,9 @@ use crate::meta::{APPLIED_KEY, COMPARISON_KEY, KEPT_KEY, MetaKey, catalog_key};
 use crate::record::{RecordKind, RecordRow, kept_key, record_key};
 use crate::row::{RawRow, RowChecksum, RowKind, with_shard, without_shard};
 use crate::scan::{self, Visit, decode_value, version_key, version_stamp};
+use crate::spans::Span;
 use crate::store::GroupStore;
+use crate::table::NewRows;
 use crate::tracker::{Tracking, encode_entry, tracker_key, tracker_range};
 use crate::value::Stored;
 use crate::view::{Caching, View};
@@ -32,6 +34,13 @@ const CONTROL_BYTES: usize = 512;
 
 /// Pending writes to an unversioned column family. `None` is a deletion.
 type Overlay = BTreeMap<Vec<u8>, Option<Bytes>>;
+
+/// A table file that a batch announces.
+struct AddedTable {
+    interval: Interval,
+    range: PhysicalRange,
+    rows: Span,
+}
 
 /// The batch through which Raft apply reads and writes. Reads see the committed state overlaid with the batch's own
 /// writes. Dropping the batch without [`Batch::commit`] discards the writes.
@@ -55,6 +64,7 @@ pub struct Batch<'a> {
     /// Likewise for versions alone. It includes `hidden`.
     hidden_versions: Vec<PhysicalRange>,
     tracking: Vec<Tracking>,
+    table: Option<AddedTable>,
     /// Upper bound on the timestamps of all committed versions.
     max_commit_ts: Timestamp,
     /// Key of the last record that a lookup did not find in the committed state. That record is usually written next,
@@ -93,6 +103,7 @@ impl<'a> Batch<'a> {
             hidden: Vec::new(),
             hidden_versions: Vec::new(),
             tracking: Vec::new(),
+            table: None,
             max_commit_ts: Timestamp::MAX,
             absent_record: Mutex::default(),
             kept: None,
@@ -262,6 +273,24 @@ impl<'a> Batch<'a> {
     fn put_data(&mut self, row: Vec<u8>, stored: Vec<u8>) {
         self.bytes += row.len() + stored.len();
         self.data.insert(row, stored);
+    }
+
+    /// Announces a table file whose versions lie in `interval`, at or below `newest`. The caller [ingests
+    /// it](crate::TableDir::ingest_new) before the commit, and lets no client read at its timestamps until then. The
+    /// batch must write some row too, because the store's caches tell snapshots apart by their last write.
+    ///
+    /// # Panics
+    /// If the batch has a table already.
+    pub fn add_table(&mut self, new: &NewRows, interval: &Interval, newest: Timestamp) {
+        let mut rows = Span { newest, bytes: new.row_bytes, ..Span::EMPTY };
+        rows.expect_garbage(new.first_expiry.unwrap_or(Timestamp::MAX));
+        let table = AddedTable { interval: interval.clone(), range: PhysicalRange::new(new.shard, interval), rows };
+        assert!(self.table.replace(table).is_none(), "a batch has at most one table file");
+    }
+
+    /// Returns the interval and the highest timestamp that [`Batch::add_table`] has announced.
+    pub fn table(&self) -> Option<(&Interval, Timestamp)> {
+        self.table.as_ref().map(|table| (&table.interval, table.rows.newest))
     }
 
     /// Tracks all further writes to these intervals. Each tracker resumes from the position in its [`Tracking`].
@@ -589,9 +618,14 @@ impl<'a> Batch<'a> {
         derived.usage.writing(&self.base, &self.data);
         self.update_spans()?;
         before_write();
-        self.store.write(batch, |rows, sequence| match self.deleted_ranges.is_empty() {
-            true => self.data.iter().for_each(|(key, value)| rows.update(key, Some(value), sequence)),
-            false => rows.clear(),
+        self.store.write(batch, |rows, sequence| {
+            if let Some(table) = &self.table {
+                rows.add_table(table.range.clone(), sequence);
+            }
+            match self.deleted_ranges.is_empty() {
+                true => self.data.iter().for_each(|(key, value)| rows.update(key, Some(value), sequence)),
+                false => rows.clear(),
+            }
         })?;
         if let Some(kept) = &self.kept {
             self.store.publish_kept(Arc::clone(kept));
@@ -603,6 +637,9 @@ impl<'a> Batch<'a> {
         for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
             derived.deleted(range, sequence);
             self.store.spans().deleted_at = sequence;
+        }
+        if let Some(table) = self.table.take() {
+            derived.ingested(table.range, table.rows.newest, sequence);
         }
         derived.written(&self.data, sequence);
         if self.deleted_ranges.iter().any(|(family, _)| *family == Family::Locks) {
@@ -618,6 +655,9 @@ impl<'a> Batch<'a> {
         let mut spans = self.store.spans();
         for (_, range) in self.deleted_ranges.iter().filter(|(family, _)| *family == Family::Data) {
             spans.delete(range);
+        }
+        if let Some(table) = &self.table {
+            spans.add_apart(&table.range, table.rows);
         }
         if let Some(Some(applied)) = self.meta.get(APPLIED_KEY) {
             spans.set_applied(applied);

@@ -96,7 +96,7 @@ pub use snapshot::{CommitRange, LiveRead, StoreSnapshot};
 pub use stats::{IntervalSize, StoreStats};
 pub use store::GroupStore;
 pub use sweep::SweepProgress;
-pub use table::{TableBuilder, TableDir, TableHold, TableId, TableSummary};
+pub use table::{NewRows, NewRowsBuilder, TableBuilder, TableDir, TableHold, TableId, TableSummary};
 pub use tier::cached_only;
 pub use tracker::Tracking;
 pub use value::Stored;

@@ -13,9 +13,11 @@
 //!   snapshots read RocksDB. An expired version may outlast the equivalent tombstone that a compaction makes of it.
 //! - A read adds an entry only if no write has followed its snapshot, which it checks under the bucket's lock. A write
 //!   takes that lock after it becomes visible, so it either prevents the entry or finds it.
-//! - An ingestion may not advance the sequence number, and clears the cache only afterwards. That is safe because no
-//!   client reads its range before a later commit activates it.
+//! - A table file may not advance the sequence number. That of a move clears the cache afterwards, which is safe
+//!   because no client reads its range before a later commit activates it. That of an ingestion counts as part of the
+//!   batch that follows it, and voids the older entries in its range when they are next used.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -24,6 +26,7 @@ use drover_types::Timestamp;
 use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::bounds::PhysicalRange;
 use crate::derived::Sequence;
 use crate::engine::{STAMP_BYTES, strip_stamp};
 use crate::env::StoreEnvOptions;
@@ -43,6 +46,8 @@ const COOLING_STEPS: usize = 300;
 const HOT: u8 = 2;
 /// The limit on a cached key and its value together.
 const MAX_ROW_BYTES: usize = 2 << 10;
+/// How many table files a store remembers. An entry that goes unused for more of them is void.
+const MAX_TABLES: usize = 64;
 
 /// Issues epochs, so that no two stores have the same one.
 static EPOCHS: AtomicU64 = AtomicU64::new(0);
@@ -129,11 +134,16 @@ pub(crate) struct RowCache {
     epoch: AtomicU64,
     /// The last write that the entries reflect.
     recorded: AtomicU64,
+    /// The range of each recent table file and the write that announced it, oldest first.
+    tables: Mutex<VecDeque<(PhysicalRange, Sequence)>>,
+    /// The last of those writes.
+    last_table: AtomicU64,
 }
 
 impl RowCache {
     pub fn new(table: Arc<RowTable>, opened_at: Sequence) -> Self {
-        Self { table, epoch: EPOCHS.fetch_add(1, SeqCst).into(), recorded: opened_at.0.into() }
+        let epoch = EPOCHS.fetch_add(1, SeqCst).into();
+        Self { table, epoch, recorded: opened_at.0.into(), tables: Mutex::default(), last_table: 0.into() }
     }
 
     /// Like [`View::version`]. The view must contain every write through `sequence`, and no later one but a sweep's.
@@ -149,7 +159,7 @@ impl RowCache {
         }
         let slot = self.slot(prefix);
         let mut bucket = slot.bucket.lock();
-        if let Some(index) = slot.find(&bucket) {
+        if let Some(index) = self.find_current(&slot, &mut bucket) {
             bucket[..=index].rotate_right(1);
             bucket[0].heat = HOT;
             let (key, value) = bucket[0].row.split_at(prefix.len() + STAMP_BYTES);
@@ -187,12 +197,39 @@ impl RowCache {
         let slot = self.slot(strip_stamp(key));
         let mut bucket = slot.bucket.lock();
         // Older versions sort last, and leave the entry as it is.
-        if let Some(index) = slot.find(&bucket).filter(|&index| key <= &bucket[index].row[..key.len()]) {
+        let found = self.find_current(&slot, &mut bucket);
+        if let Some(index) = found.filter(|&index| key <= &bucket[index].row[..key.len()]) {
             let old = self.table.remove(&mut bucket, index);
             if let Some(value) = value {
                 slot.insert(&mut bucket, key, value, sequence, old.heat);
             }
         }
+    }
+
+    /// Finds a row's entry, but removes it instead if a table file may have brought a newer version.
+    fn find_current(&self, slot: &Slot<'_>, bucket: &mut Vec<Entry>) -> Option<usize> {
+        let index = slot.find(bucket)?;
+        let since = bucket[index].since;
+        let last_table = Sequence(self.last_table.load(SeqCst));
+        if since < last_table {
+            if self.tables.lock().iter().any(|(range, sequence)| since < *sequence && range.contains(slot.prefix)) {
+                self.table.remove(bucket, index);
+                return None;
+            }
+            bucket[index].since = last_table;
+        }
+        Some(index)
+    }
+
+    /// Records that the write at `sequence` announced a table file in `range`.
+    pub fn add_table(&self, range: PhysicalRange, sequence: Sequence) {
+        let mut tables = self.tables.lock();
+        tables.push_back((range, sequence));
+        if tables.len() > MAX_TABLES {
+            tables.pop_front();
+            tables[0].0 = PhysicalRange::ALL;
+        }
+        self.last_table.store(sequence.0, SeqCst);
     }
 
     /// Makes all of the store's entries unreachable.

@@ -50,6 +50,8 @@ pub struct GroupStore {
     sweeper: Sweeper,
     pub(crate) dropped: DroppedRanges,
     derived: Mutex<Derived>,
+    /// Held by each step of a usage count, and while a table file enters a counted range. Taken before `derived`.
+    pub(crate) counting: Mutex<()>,
     pub(crate) rows: RowCache,
     spans: Mutex<Spans>,
     /// The applied state as of the last explicit flush.
@@ -100,6 +102,7 @@ impl GroupStore {
             sweeper: Sweeper::default(),
             dropped: DroppedRanges::default(),
             derived: Mutex::new(Derived::new(&resources.derived)),
+            counting: Mutex::new(()),
             durable: Mutex::new(None),
             commits: AtomicU64::new(0),
             durable_commits: AtomicU64::new(0),

@@ -61,6 +61,18 @@ impl Stored {
     }
 }
 
+/// Appends what [`Stored::encode`] returns for a put.
+pub(crate) fn encode_put_into(value: &[u8], expire_at: Option<Timestamp>, out: &mut Vec<u8>) {
+    match expire_at {
+        None => out.push(PUT),
+        Some(expiry) => {
+            out.push(PUT_EXPIRING);
+            out.extend_from_slice(&expiry.raw().to_be_bytes());
+        }
+    }
+    out.extend_from_slice(value);
+}
+
 /// The client's bytes and their expiry timestamp.
 type Unframed<'a> = (&'a [u8], Option<Timestamp>);
 

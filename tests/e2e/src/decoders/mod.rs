@@ -394,6 +394,13 @@ fn command_seeds() -> Vec<Vec<u8>> {
         Body::TakeDigest(stored::TakeDigest { request_id: 9 }),
         Body::DigestSpan("cursor".into()),
         Body::MarkLeadership(7),
+        Body::Ingest(stored::Ingestion {
+            file: Some(stored::TableId { checksum_high: 1, checksum_low: 2, bytes: 3 }),
+            range: Some(whole_range()),
+            first_ts: 1,
+            last_ts: 2,
+            ..Default::default()
+        }),
         Body::RecordComparison(stored::Comparison { disputed_in: Some(1), ..Default::default() }),
         Body::AdvanceTxnHorizon(stored::AdvanceTxnHorizon { horizon: 1 << 40 }),
         Body::RemoveTxnRecords(stored::RemoveTxnRecords {

@@ -308,6 +308,7 @@ const SERVICES: &[&str] = &[
     "drover.v1.Distribution",
     "drover.v1.Feeds",
     "drover.v1.History",
+    "drover.v1.Ingestion",
     "drover.v1.Init",
     "drover.v1.Internal",
     "drover.v1.Keyspaces",

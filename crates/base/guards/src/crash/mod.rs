@@ -219,9 +219,17 @@ named! {
         LogRewriteMoved: "log.rewrite.moved";
         /// A snapshot's files are received and verified but not installed.
         SnapshotReceived: "snapshot.received";
-        /// A move's table file is written but not durable.
+        /// A coordinator has claimed an interval for an ingestion, but has not built the table file.
+        IngestionClaimed: "ingestion.claimed";
+        /// It has sent the file to the replicas, but has not asked the leader to log it.
+        IngestionSent: "ingestion.sent";
+        /// The leader has taken the claim, but has not proposed the entry.
+        IngestionUnproposed: "ingestion.unproposed";
+        /// It has applied the entry, but has not responded.
+        IngestionApplied: "ingestion.applied";
+        /// A table file is written but not durable.
         TableReceived: "table.received";
-        /// A move's table file is part of the store, but its entry does not count as applied.
+        /// A table file is part of the store, but its entry does not count as applied.
         TableIngested: "table.ingested";
         /// A source has marked a range for a link, and the driver has asked no replica to link it.
         LinkMarked: "link.marked";

@@ -42,5 +42,5 @@ pub use ids::{
 pub use interval::{End, Interval, IntervalError};
 pub use keyspace::{KeyMapping, KeyspaceId, Marker};
 pub use logical::{KeyFamily, LogicalKey};
-pub use physical::{DataKey, key_prefix, shard_end, shard_prefix, split_versioned_key};
+pub use physical::{DataKey, key_prefix, plain_key_prefix_into, shard_end, shard_prefix, split_versioned_key};
 pub use text::{escape, unescape};

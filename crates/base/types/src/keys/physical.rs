@@ -73,6 +73,13 @@ pub fn key_prefix(shard: ShardId, key: &LogicalKey) -> Vec<u8> {
     out
 }
 
+/// Appends the [`key_prefix`] of a plain key, for a caller that reuses its buffer.
+pub fn plain_key_prefix_into(shard: ShardId, route_key: &[u8], out: &mut Vec<u8>) {
+    out.extend_from_slice(&shard.0.to_be_bytes());
+    memcomparable::encode_into(route_key, out);
+    out.push(KeyFamily::PLAIN.0);
+}
+
 /// The least physical key of any row of `shard` whose route key is at or above `route_key`, in every column family
 /// that is keyed by `shard | memcomparable(route_key)`.
 pub fn shard_prefix(shard: ShardId, route_key: &[u8]) -> Vec<u8> {

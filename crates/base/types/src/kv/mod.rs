@@ -2,6 +2,7 @@ pub mod atomic;
 mod changes;
 mod detail;
 mod error;
+pub mod ingestion;
 mod keyspace;
 mod limits;
 mod outcome;

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use drover_catalog::job::{BaseChecksum, JobProgress};
-use drover_types::{CatalogVersion, GroupId, Interval, JobEpoch, JobId, KeyspaceStep, Outcome, ShardId, WriteOp};
+use drover_types::ingestion::{Claim, ClaimRequest};
+use drover_types::{
+    CatalogVersion, GroupId, Interval, JobEpoch, JobId, KeyspaceStep, Outcome, ShardId, Timestamp, WriteOp,
+};
 use drover_wire::{CatalogPart, GroupDigest, GroupOp, GroupReply, RangeFacts};
 
 use super::{Expected, Op};
@@ -13,6 +16,21 @@ const CHANGED: Expected<GroupReply, bool> = expected!(write, GroupReply::Moved(c
 /// A write of any kind.
 pub(crate) fn write(op: WriteOp) -> Op<GroupOp, Outcome> {
     Op::new(GroupOp::Write(op), expected!(write, GroupReply::Written(outcome) => outcome))
+}
+
+/// Claims an interval for an ingestion.
+pub(crate) fn claim(request: ClaimRequest) -> Op<GroupOp, Claim> {
+    Op::new(GroupOp::Claim(request), expected!(read, GroupReply::Claimed(claim) => claim))
+}
+
+/// Logs an encoded ingestion under its claim.
+pub(crate) fn ingest(command: Bytes) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::Ingest { command }, CHANGED)
+}
+
+/// Ends a claim that will not be used.
+pub(crate) fn release_claim(first_ts: Timestamp) -> Op<GroupOp, bool> {
+    Op::new(GroupOp::ReleaseClaim { first_ts }, CHANGED)
 }
 
 /// The digest at a log index. Index zero takes a new one.

@@ -8,6 +8,7 @@ mod blind;
 mod chunks;
 mod cluster_version;
 mod increments;
+mod ingestion;
 mod keyspaces;
 mod leaders;
 mod load;

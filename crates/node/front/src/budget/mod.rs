@@ -22,7 +22,7 @@ use std::sync::Arc;
 use drover_types::{Error, Reason};
 pub use pool::{Charge, Pool, SMALL_BYTES};
 pub use reservation::{Reservation, signature};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use self::idle::IdleHolders;
 
@@ -45,13 +45,17 @@ pub struct Budget {
     pub peer_responses: Pool,
     /// The turn of the one large transaction, whose memory is outside the pools.
     pub(crate) large: Arc<Semaphore>,
+    /// The KiB of `requests` that ingestions may still take. They never fill a lane, so large requests can pass.
+    ingestion_kib: Semaphore,
 }
 
 impl Budget {
     /// Divides `bytes` among the pools.
     pub(crate) fn new(bytes: usize) -> Arc<Self> {
+        let requests = Pool::new(bytes / 4);
         Arc::new(Self {
-            requests: Pool::new(bytes / 4),
+            ingestion_kib: Semaphore::new(ingestion_limit_kib(&requests) as usize),
+            requests,
             idle: IdleHolders::default(),
             backlog: Pool::new(bytes / 8),
             responses: Pool::new(bytes / 4),
@@ -59,6 +63,12 @@ impl Budget {
             peer_responses: Pool::new(bytes / 8),
             large: Arc::new(Semaphore::new(1)),
         })
+    }
+
+    /// Waits, behind earlier ingestions, until one of `bytes` may be charged. One that exceeds the limit runs alone.
+    pub(crate) async fn ingestion_turn(&self, bytes: usize) -> SemaphorePermit<'_> {
+        let kib = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(ingestion_limit_kib(&self.requests));
+        self.ingestion_kib.acquire_many(kib).await.expect("the semaphore is never closed")
     }
 
     /// Creates the response pool of one client connection.
@@ -76,6 +86,10 @@ impl Budget {
             ("peer_responses", &self.peer_responses),
         ]
     }
+}
+
+fn ingestion_limit_kib(requests: &Pool) -> u32 {
+    u32::try_from(requests.large_capacity() >> 10).unwrap_or(u32::MAX).saturating_sub(1).max(1)
 }
 
 fn overloaded() -> Error {

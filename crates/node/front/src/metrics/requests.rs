@@ -1,6 +1,7 @@
 use std::time::Instant;
 
 use drover_types::Reason;
+use drover_types::ingestion::{Declined, IngestOutcome};
 use drover_wire::proto::v1::TrafficSample;
 use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
@@ -16,6 +17,7 @@ pub struct RequestMetrics {
     seconds: HistogramVec,
     errors: IntCounterVec,
     in_flight: IntGauge,
+    ingested: IntCounterVec,
 }
 
 impl RequestMetrics {
@@ -33,6 +35,11 @@ impl RequestMetrics {
                 &["method", "reason"],
             ),
             in_flight: families.gauge("drover_requests_in_flight", "Requests in flight"),
+            ingested: families.counters(
+                "drover_ingestion_bytes_total",
+                "Rows that clients offered as table files, by whether they were ingested or why not",
+                &["outcome"],
+            ),
         }
     }
 
@@ -48,6 +55,20 @@ impl RequestMetrics {
         let errors = self.errors.collect();
         let errors = errors.iter().flat_map(MetricFamily::get_metric).map(|one| one.get_counter().get_value() as u64);
         TrafficSample { reads, writes, errors: errors.sum(), ..TrafficSample::default() }
+    }
+
+    /// Counts one part of an ingestion.
+    pub(crate) fn count_ingested(&self, packed_bytes: usize, outcome: &IngestOutcome) {
+        let label = match outcome {
+            IngestOutcome::Ingested { .. } => "ingested",
+            IngestOutcome::Declined(Declined::Occupied) => "occupied",
+            IngestOutcome::Declined(Declined::Moving) => "moving",
+            IngestOutcome::Declined(Declined::TooFew) => "too_few",
+            IngestOutcome::Declined(Declined::Unsupported) => "unsupported",
+            IngestOutcome::Declined(Declined::Interrupted) => "interrupted",
+            IngestOutcome::Failed(_) => "failed",
+        };
+        self.ingested.with_label_values(&[label]).inc_by(packed_bytes as u64);
     }
 
     /// Starts timing a request.

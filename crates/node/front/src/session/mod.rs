@@ -6,7 +6,7 @@
 //! concurrently. `execute` runs requests, `space` admits them on a full disk, `reader` gives reads their types,
 //! `txn` has the other steps of a transaction, `backend` connects both to the
 //! transaction runner, `senders` finds the user of a request for an administrator, `served` has what a bound session adds,
-//! `access` manages users, `audit` records deletions, and
+//! `access` manages users, `ingestion` loads table files, `audit` records deletions, and
 //! `crate::watch` has the watches.
 //!
 //! # Invariants
@@ -20,6 +20,7 @@ mod access;
 mod audit;
 mod backend;
 mod execute;
+mod ingestion;
 mod quota;
 mod reader;
 mod senders;
@@ -34,6 +35,7 @@ use std::sync::{Arc, OnceLock};
 use drover_datadir::disk::DiskUse;
 use drover_types::{Error, Limits};
 pub use execute::Reply;
+pub use ingestion::IngestOffer;
 pub use reader::{Page, Reader};
 
 use crate::{Caller, Front, Memory};

@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use drover_catalog::keyspace::{Keyspace, Quota};
 use drover_datadir::disk::DiskUse;
-use drover_types::{Detail, Error, Expectation, KeyspaceId, Reason, TxnUpdate, Update, WriteKind};
+use drover_types::{Detail, Error, Expectation, Interval, KeyspaceId, Reason, TxnUpdate, Update, WriteKind};
 use drover_wire::ReadOptions;
 
 use super::Session;
@@ -64,6 +64,11 @@ impl Session {
             Keys::Write(key) | Keys::ReadWrite(key) => check_key(key),
             Keys::Commit(mutations, _) => {
                 mutations.iter().filter(|one| one.update != TxnUpdate::Delete).try_for_each(|one| check_key(&one.key))
+            }
+            Keys::ReadWriteRange(range) => {
+                let is_written = |prefix: &Bytes| Interval::under(prefix).overlaps(range);
+                let mut owners = routes.keyspaces().prefixed().filter(|owner| !owner.refuse);
+                owners.try_for_each(|owner| check(owner.prefix.as_ref().is_some_and(is_written).then_some(owner)))
             }
             _ => Ok(()),
         }

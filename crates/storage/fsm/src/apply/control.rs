@@ -23,8 +23,8 @@ impl Prepared<'_> {
     pub(super) fn control(&mut self, command: &Command, index: u64, term: u64) -> Result<ControlReply, ApplyError> {
         let state = &mut self.state;
         match command {
-            Command::Write(_) | Command::Catalog(_) | Command::Move(_) => {
-                unreachable!("writes, catalog commands and move steps are dispatched earlier")
+            Command::Write(_) | Command::Ingest(_) | Command::Catalog(_) | Command::Move(_) => {
+                unreachable!("writes, ingestions, catalog commands and move steps are dispatched earlier")
             }
             Command::AdvanceJobHorizon(job) => Ok(match state.moves.advance_horizon(*job) {
                 true => ControlReply::Done,

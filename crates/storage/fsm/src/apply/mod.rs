@@ -14,6 +14,7 @@
 
 mod catalog;
 mod control;
+mod ingestion;
 mod invariants;
 mod kept;
 mod keyspace;
@@ -30,6 +31,7 @@ use drover_guards::{self as guards, Guard};
 use drover_mvcc::{Batch, GroupStore, KeptHistory, MetaKey, RecordRow, StoreError, TableId};
 use drover_rafttypes::{ApplyReply, ControlReply, Entry, LogId, Membership, Payload, StoredMembership};
 use drover_types::Interval;
+pub(crate) use ingestion::AcceptedIngestion;
 pub use keyspace::check_keyspace_step;
 
 use crate::codec::applied::Applied;
@@ -80,8 +82,11 @@ impl DecodedEntry {
 
     /// Whether the entry names a table file, and must therefore be alone in its batch.
     pub fn names_table(&self) -> bool {
-        matches!(&self.body, Body::Command { command: Command::Move(command), .. }
-            if matches!(command.step, MoveStep::ImportTable(_)))
+        match &self.body {
+            Body::Command { command: Command::Move(command), .. } => matches!(command.step, MoveStep::ImportTable(_)),
+            Body::Command { command, .. } => matches!(command, Command::Ingest(_)),
+            Body::Blank | Body::Membership(_) => false,
+        }
     }
 
     /// Whether the entry must be alone in its batch, because it names a table file or a link.
@@ -122,6 +127,7 @@ pub struct Prepared<'a> {
     pub(crate) table: Option<(TableChunk, Interval)>,
     /// The staged store that replaces the rows.
     pub(crate) link: Option<LinkId>,
+    pub(crate) ingestion: Option<AcceptedIngestion>,
     pub(crate) holders: Arc<LockHolders>,
     /// The state after the batch.
     pub state: GroupState,
@@ -138,7 +144,8 @@ pub struct Prepared<'a> {
 impl Prepared<'_> {
     /// Takes the table file that the caller must ingest before it commits.
     pub fn take_table(&mut self) -> Option<TableId> {
-        self.table.take().map(|(table, _)| table.file)
+        let moved = self.table.take().map(|(table, _)| table.file);
+        moved.or(self.ingestion.take().map(|accepted| accepted.ingestion.rows.file))
     }
 
     /// Takes the link that the batch has accepted. The caller must then commit with [`crate::FsmHandle::commit_link`].
@@ -162,7 +169,8 @@ impl Prepared<'_> {
         mut self,
         before_write: &mut dyn FnMut(),
     ) -> Result<(Committed, impl Iterator<Item = RecordRow> + use<>), StoreError> {
-        assert!(self.table.is_none(), "a table file is ingested before its entry counts as applied");
+        let has_table = self.table.is_some() || self.ingestion.is_some();
+        assert!(!has_table, "a table file is ingested before its entry counts as applied");
         assert!(self.link.is_none(), "a link is committed to another store");
         self.batch.set_lock_count(self.state.locks);
         let records = self.batch.commit_after(before_write)?;
@@ -221,6 +229,7 @@ pub(crate) fn apply_keeping<'a>(
         batch: store.batch(),
         table: None,
         link: None,
+        ingestion: None,
         holders,
         state: state.clone(),
         catalog: Arc::clone(catalog),
@@ -275,6 +284,9 @@ impl Prepared<'_> {
                 }
                 Ok(ApplyReply::Writes(results))
             }
+            Body::Command { command: Command::Ingest(ingestion), .. } => {
+                Ok(ApplyReply::Writes(vec![self.ingest(ingestion)?]))
+            }
             Body::Command { command: Command::Catalog(command), .. } => {
                 Ok(self.catalog_command(entry_term, entry.log_id.index, command))
             }
@@ -303,6 +315,7 @@ fn wrong_term(admitted_term: u64, entry_term: u64, command: &Command) -> ApplyRe
         Command::Write(writes) => {
             ApplyReply::Writes(writes.iter().map(|_| Err(TermMismatch { admitted_term, entry_term })).collect())
         }
+        Command::Ingest(_) => ApplyReply::Writes(vec![Err(TermMismatch { admitted_term, entry_term })]),
         _ => ApplyReply::Control(ControlReply::Refused(format!(
             "the command was admitted in term {admitted_term} and appended in term {entry_term}; nothing was changed"
         ))),

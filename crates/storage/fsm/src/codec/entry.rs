@@ -13,6 +13,7 @@ use drover_wire::{
 use pb::command::Body;
 use prost::Message;
 
+use super::ingestion::{self, Ingestion};
 use super::{catalog, moving};
 use crate::ApplyError;
 use crate::moving::MoveStep;
@@ -111,6 +112,8 @@ pub enum Command {
     RecordComparison(pb::Comparison),
     /// Adds a landmark with this random id, which no other history of the group has. Since cluster version 0.8.
     MarkLeadership(u64),
+    /// Adds a table file of a client's rows. Since cluster version 0.9.
+    Ingest(Box<Ingestion>),
 }
 
 impl Command {
@@ -141,6 +144,7 @@ impl Command {
             Command::DigestSpan(cursor) => Body::DigestSpan(cursor.clone()),
             Command::RecordComparison(comparison) => Body::RecordComparison(comparison.clone()),
             Command::MarkLeadership(id) => Body::MarkLeadership(*id),
+            Command::Ingest(command) => Body::Ingest(ingestion::encode(command)),
             Command::AdvanceTxnHorizon(ts) => Body::AdvanceTxnHorizon(pb::AdvanceTxnHorizon { horizon: ts.raw() }),
             Command::RemoveTxnRecords(names) => {
                 let name = |TxnRecordName { route_key, id, marker }| pb::TxnRecordName {
@@ -194,6 +198,7 @@ impl Command {
             Body::DigestSpan(cursor) => Command::DigestSpan(cursor),
             Body::RecordComparison(comparison) => Command::RecordComparison(comparison),
             Body::MarkLeadership(id) => Command::MarkLeadership(id),
+            Body::Ingest(message) => Command::Ingest(Box::new(ingestion::decode(message).map_err(bad)?)),
             Body::AdvanceTxnHorizon(advance) => Command::AdvanceTxnHorizon(Timestamp::from_raw(advance.horizon)),
             Body::RemoveTxnRecords(remove) => {
                 let name = |name: pb::TxnRecordName| {

@@ -13,6 +13,7 @@ pub mod applied;
 pub mod catalog;
 pub(crate) mod entry;
 pub mod export;
+pub(crate) mod ingestion;
 pub(crate) mod kept;
 pub(crate) mod link;
 pub mod lock;

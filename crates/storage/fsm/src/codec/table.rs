@@ -56,6 +56,8 @@ pub(super) fn decode(message: pb::ImportTable) -> Result<TableChunk, String> {
 struct CommandPart {
     #[prost(message, optional, tag = "13")]
     step: Option<MovePart>,
+    #[prost(message, optional, tag = "90")]
+    ingestion: Option<pb::Ingestion>,
 }
 
 #[derive(Message)]
@@ -67,7 +69,11 @@ struct MovePart {
 /// Returns the file that an entry names, in constant time. A malformed entry names none; apply reports it.
 pub fn named_by(entry: &Entry) -> Option<TableId> {
     let Payload::Normal(command) = &entry.payload else { return None };
-    decode_id(CommandPart::decode(&command.0[..]).ok()?.step?.table?.file).ok()
+    let file = match CommandPart::decode(&command.0[..]).ok()? {
+        CommandPart { ingestion: Some(ingestion), .. } => ingestion.file,
+        CommandPart { step, .. } => step?.table?.file,
+    };
+    decode_id(file).ok()
 }
 
 #[cfg(test)]

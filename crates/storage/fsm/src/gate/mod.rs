@@ -11,6 +11,7 @@
 //! | [`conditions`] | other transactions' locks, compare-and-set expectations | `Locked`, a failed compare |
 //! | [`txn`] | a transaction's outcome, snapshot age, locks and read set | the outcome, `Txn…`, `Locked`, `Conflict` |
 //! | [`blind`] | which keys a prepare locks despite newer versions, and whether it is a duplicate | no new lock |
+//! | `ingestion` | that a table file's interval is not moving, and is empty since a snapshot | `RouteFenced`, `Conflict` |
 //! | `primary` | whether the key that a rollback names is the transaction's primary | the real primary |
 //!
 //! Apply calls the gates in this order. A gate reads only its arguments.
@@ -21,6 +22,7 @@ pub mod conditions;
 pub mod fence;
 pub mod floor;
 pub mod idempotency;
+pub(crate) mod ingestion;
 pub mod owner;
 pub(crate) mod primary;
 pub mod txn;

@@ -12,6 +12,7 @@
 
 mod changes;
 mod found;
+mod ingestion;
 mod keyspace;
 mod maintenance;
 mod moving;

@@ -12,7 +12,8 @@
 //! - Apply never reads the index. Losing any of it costs only time.
 //! - No file is read, written or closed under the index's lock, which apply needs.
 //! - A batch is indexed before it is written, and a reader takes its view before it consults the index. So the index
-//!   lists every version of that view above a span's `complete_after`.
+//!   lists every version of that view above a span's `complete_after`. A table file's versions may enter a view sooner,
+//!   but no read reaches their timestamps before the batch of their entry, which raises `complete_after` past them.
 
 mod span_table;
 mod spans;
@@ -72,7 +73,8 @@ impl WatchIndex {
             return Ok(false);
         }
         let mut spans = self.spans.lock();
-        batch.versions().try_fold(false, |hinted, version| version.map(|(key, at)| spans.record(&key, at) | hinted))
+        let hinted = batch.table().is_some_and(|(interval, newest)| spans.record_table(interval, newest));
+        batch.versions().try_fold(hinted, |hinted, version| version.map(|(key, at)| spans.record(&key, at) | hinted))
     }
 
     pub(crate) fn wake(&self) {

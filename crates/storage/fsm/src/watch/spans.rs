@@ -243,6 +243,22 @@ impl Spans {
         recorded.is_some()
     }
 
+    /// Records a table file, whose versions lie in `interval` and at or below `newest`. A reader finds them by a walk.
+    /// Returns whether the file causes a hint.
+    pub(super) fn record_table(&mut self, interval: &Interval, newest: Timestamp) -> bool {
+        let is_affected = |span: &&mut Span| span.interval.overlaps(interval) && guards::on(Guard::IngestionIsWatched);
+        let mut is_hinted = false;
+        for span in self.spans.values_mut().filter(is_affected) {
+            span.complete_after = span.complete_after.max(newest);
+            for Subscriber { node, topic, .. } in &span.subscribers {
+                let hinted = self.inboxes.entry(*node).or_default().hints.entry(*topic).or_default();
+                *hinted = newest.max(*hinted);
+                is_hinted = true;
+            }
+        }
+        is_hinted
+    }
+
     pub(super) fn skip_to(&mut self, ts: Timestamp) {
         self.spans.values_mut().for_each(|span| span.complete_after = span.complete_after.max(ts));
     }

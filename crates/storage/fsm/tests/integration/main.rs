@@ -12,6 +12,7 @@ mod determinism;
 mod driver;
 mod due;
 mod failure;
+mod ingestion;
 mod kept;
 mod keyspace;
 mod landmarks;

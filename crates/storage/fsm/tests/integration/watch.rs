@@ -32,7 +32,7 @@ fn read(fsm: &FsmHandle, span: &SpanRead) -> Result<SpanOutcome, ReadError> {
 }
 
 /// Checks the events of `span` against the stored versions, and returns the number of long walks.
-fn check(fsm: &FsmHandle, mut span: SpanRead) -> usize {
+pub fn check(fsm: &FsmHandle, mut span: SpanRead) -> usize {
     let stored = fsm.changes(&ChangesQuery::new(span.interval.clone(), span.from.resolved(), span.through), V1);
     let mut stored: Vec<_> =
         stored.unwrap().changes.into_iter().map(|one| (one.commit_ts, one.key, one.value)).collect();

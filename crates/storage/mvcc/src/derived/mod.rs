@@ -93,11 +93,10 @@ impl Derived {
         self.usage.restart(range);
     }
 
-    /// Records a table file, whose versions lie in `range` and at or below `highest`.
+    /// Records a table file, whose versions lie in `range` and at or below `highest`. The caller updates `usage`.
     pub fn ingested(&mut self, range: PhysicalRange, highest: Timestamp, sequence: Sequence) {
         self.heads.remove(&range);
         self.runs.remove(&range, sequence);
-        self.usage.restart(&range);
         self.recent.skip(range, highest, sequence);
     }
 

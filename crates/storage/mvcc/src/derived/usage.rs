@@ -2,7 +2,8 @@
 //! expired.
 //!
 //! A scan counts a range once, in short steps. Behind it, each batch looks up the versions that it replaces and adds the
-//! difference. Both hold the store's lock on [`super::Derived`], so each key counts once.
+//! difference. Both hold the store's lock on [`super::Derived`], so each key counts once. A table file adds only its
+//! own interval to what the scan has yet to read.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -29,19 +30,35 @@ pub(crate) struct Usage(Vec<Count>);
 struct Count {
     shard: ShardId,
     range: PhysicalRange,
-    /// The first key that the scan has not reached.
-    unscanned: Option<Vec<u8>>,
+    /// What the scan has yet to read: disjoint, and in key order.
+    unscanned: Vec<PhysicalRange>,
     /// The bytes by their [`expiry_ms`].
     bytes: BTreeMap<u64, u64>,
 }
 
 impl Count {
     fn new(shard: ShardId, range: PhysicalRange) -> Self {
-        Self { shard, unscanned: Some(range.lower.clone()), range, bytes: BTreeMap::new() }
+        Self { shard, unscanned: vec![range.clone()], range, bytes: BTreeMap::new() }
     }
 
     fn restart(&mut self) {
         *self = Self::new(self.shard, self.range.clone());
+    }
+
+    fn is_scanned(&self, key: &[u8]) -> bool {
+        let next = self.unscanned.get(self.unscanned.partition_point(|part| !part.ends_after(key)));
+        self.range.contains(key) && next.is_none_or(|part| !part.contains(key))
+    }
+
+    /// Makes the scan read `filled`, of which nothing is counted.
+    fn scan_again(&mut self, filled: &PhysicalRange) {
+        let Some(filled) = self.range.intersection(filled) else { return };
+        for part in std::mem::take(&mut self.unscanned) {
+            let (below, above) = part.around(&filled);
+            self.unscanned.extend(below.into_iter().chain(above));
+        }
+        let at = self.unscanned.partition_point(|part| part.lower < filled.lower);
+        self.unscanned.insert(at, filled);
     }
 
     fn add(&mut self, key_bytes: usize, (commit_ts, head): (Timestamp, VersionHead), sign: i64) {
@@ -64,13 +81,14 @@ impl Count {
         Ok(())
     }
 
+    /// Takes one step. Something must be left to read.
     fn scan(&mut self, view: &View<'_>) -> Result<(), StoreError> {
-        let Some(lower) = self.unscanned.take() else { return Ok(()) };
-        let rest = PhysicalRange { lower, upper: self.range.upper.clone() };
+        let rest = self.unscanned.remove(0);
         let mut cost = 0;
         let mut visit = |key: Bytes, newest: Option<(Timestamp, VersionHead)>| {
             if cost >= STEP_BYTES {
-                self.unscanned = Some(shard_prefix(self.shard, &key));
+                let lower = shard_prefix(self.shard, &key);
+                self.unscanned.insert(0, PhysicalRange { lower, upper: rest.upper.clone() });
                 return ControlFlow::Break(());
             }
             let newest = newest.expect("no version lies above the highest timestamp");
@@ -101,17 +119,21 @@ impl Usage {
             let Some(count) = self.0.get_mut(at) else { return };
             let prefix = scan::split(key).ok().map(|(prefix, _)| prefix);
             let is_newest = std::mem::replace(&mut previous, prefix) != prefix;
-            let is_scanned = count.range.contains(key) && count.unscanned.as_ref().is_none_or(|rest| key < rest);
             // Apply must not depend on a count. The scan meets the error again, and reports it.
-            if is_newest && is_scanned && count.replace(before, key, value).is_err() {
+            if is_newest && count.is_scanned(key) && count.replace(before, key, value).is_err() {
                 count.restart();
             }
         }
     }
 
     /// Scans again the ranges that overlap one which has changed as a whole.
-    pub(super) fn restart(&mut self, changed: &PhysicalRange) {
+    pub fn restart(&mut self, changed: &PhysicalRange) {
         self.0.iter_mut().filter(|count| count.range.intersection(changed).is_some()).for_each(Count::restart);
+    }
+
+    /// Records that a range which had no live rows has received a table file.
+    pub fn filled(&mut self, range: &PhysicalRange) {
+        self.0.iter_mut().for_each(|count| count.scan_again(range));
     }
 
     fn position(&self, range: &PhysicalRange) -> Option<usize> {
@@ -140,8 +162,9 @@ impl GroupStore {
     /// # Errors
     /// [`StoreError::Corruption`] or a disk error. That interval's scan then starts again.
     pub fn advance_counts(&self) -> Result<bool, StoreError> {
+        let _no_table = self.counting.lock();
         let usage = &mut self.derived().usage;
-        let Some(count) = usage.0.iter_mut().find(|count| count.unscanned.is_some()) else { return Ok(false) };
+        let Some(count) = usage.0.iter_mut().find(|count| !count.unscanned.is_empty()) else { return Ok(false) };
         count.scan(&View::latest(self.db())).map(|()| true)
     }
 
@@ -152,7 +175,7 @@ impl GroupStore {
         let at = usage.position(&PhysicalRange::new(shard, interval))?;
         let count = &mut usage.0[at];
         count.bytes.retain(|expiry_ms, bytes| *bytes > 0 && *expiry_ms >= now.physical().unix_ms());
-        Some((count.bytes.values().sum(), count.unscanned.is_none()))
+        Some((count.bytes.values().sum(), count.unscanned.is_empty()))
     }
 }
 

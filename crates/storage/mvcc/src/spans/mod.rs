@@ -185,6 +185,17 @@ impl Spans {
         self.insert(upper, above);
     }
 
+    /// Like [`Spans::add`], but first cuts at the bounds of `range`, so that a load does not grow one span without
+    /// limit.
+    pub fn add_apart(&mut self, range: &PhysicalRange, rows: Span) {
+        for bound in [&range.lower].into_iter().chain(&range.upper) {
+            // The sizes of the parts are guesses, unless there is nothing to divide.
+            let is_empty = self.iter_from(bound).next().is_some_and(|(_, span)| span.bytes == 0);
+            self.cut(bound, if is_empty { Timestamp::MAX } else { rows.newest });
+        }
+        self.add(range, rows);
+    }
+
     /// Makes a sweep count `range` again, because a batch deletes it. Joins its spans first, so that the batch need not
     /// write a row for each. Some boundaries stay, because a sweep may have to step over the deleted rows.
     pub fn delete(&mut self, range: &PhysicalRange) {

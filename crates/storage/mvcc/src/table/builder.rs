@@ -1,22 +1,16 @@
-//! Builds a table file in memory.
+//! Builds the table file of a move from exported rows.
 
-use std::fs::File;
-use std::io::{self, Read};
-use std::os::fd::AsRawFd;
-use std::sync::LazyLock;
+use std::io;
 
 use bytes::Bytes;
 use drover_types::{Interval, ShardId, Timestamp};
-use rocksdb::{Options, SstFileWriter};
-use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::TableId;
-use crate::engine::{Family, family_options, strip_stamp};
+use super::memory::MemoryTable;
+use crate::engine::strip_stamp;
 use crate::row::{RawRow, RowChecksum};
 use crate::spans::KEY_TRAILER_BYTES;
 use crate::value::absent_from;
-
-static OPTIONS: LazyLock<Options> = LazyLock::new(|| family_options(Family::Data, None));
 
 /// What apply must know about a table's rows without reading them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
@@ -40,9 +34,7 @@ impl TableSummary {
 
 /// Builds one table file from versions in key order. Its methods compress, so they block.
 pub struct TableBuilder {
-    writer: SstFileWriter<'static>,
-    /// RocksDB writes only to a path. A file on disk would compete with the log's syncs.
-    memory: File,
+    table: MemoryTable,
     interval: Interval,
     summary: TableSummary,
     /// The physical key and the commit timestamp of the last row. The key starts with the shard even before the first.
@@ -57,12 +49,8 @@ impl TableBuilder {
     /// # Errors
     /// If the system provides no file in memory.
     pub fn new(shard: ShardId, interval: Interval) -> io::Result<Self> {
-        let memory = File::from(memfd_create("drover-table", MemfdFlags::CLOEXEC)?);
-        let writer = SstFileWriter::create(&OPTIONS);
-        writer.open(format!("/proc/self/fd/{}", memory.as_raw_fd())).map_err(io::Error::other)?;
         Ok(Self {
-            writer,
-            memory,
+            table: MemoryTable::new()?,
             interval,
             summary: TableSummary { shard, ..TableSummary::default() },
             last_key: shard.0.to_be_bytes().to_vec(),
@@ -90,7 +78,7 @@ impl TableBuilder {
             self.last_key.truncate(size_of::<ShardId>());
             self.last_key.extend_from_slice(&row.key);
             self.last_commit_ts = commit_ts;
-            self.writer.put(&self.last_key, value).map_err(io::Error::other)?;
+            self.table.put(&self.last_key, value)?;
             let summary = &mut self.summary;
             summary.checksum = summary.checksum.plus(RowChecksum::of(row.kind, &row.key, value));
             summary.row_bytes += row.bytes() as u64;
@@ -107,20 +95,18 @@ impl TableBuilder {
 
     /// The compressed size so far.
     pub fn file_bytes(&self) -> u64 {
-        self.writer.file_size()
+        self.table.file_bytes()
     }
 
     /// Returns the file and its content, or `None` if it has no rows.
     ///
     /// # Errors
     /// If memory runs out.
-    pub fn finish(mut self) -> io::Result<Option<(TableId, TableSummary, Bytes)>> {
+    pub fn finish(self) -> io::Result<Option<(TableId, TableSummary, Bytes)>> {
         if self.summary.checksum.rows == 0 {
             return Ok(None);
         }
-        self.writer.finish().map_err(io::Error::other)?;
-        let mut content = Vec::new();
-        self.memory.read_to_end(&mut content)?;
-        Ok(Some((TableId::of(&content), self.summary, content.into())))
+        let (file, content) = self.table.finish()?;
+        Ok(Some((file, self.summary, content)))
     }
 }

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use rocksdb::IngestExternalFileOptions;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{TableId, TableSummary, file};
+use super::{NewRows, TableId, TableSummary, file};
 use crate::bounds::PhysicalRange;
 use crate::engine::{Family, handle, strip_stamp};
 use crate::error::StoreError;
@@ -229,6 +229,30 @@ impl TableDir {
         Ok(())
     }
 
+    /// Like [`TableDir::ingest`], for an `interval` that clients read, and that had no live rows. A batch must follow
+    /// that [announces](crate::Batch::add_table) the file. `is_repeated` says that the store has its rows already.
+    ///
+    /// # Errors
+    /// See [`TableDir::ingest`].
+    pub fn ingest_new(
+        &self,
+        rows: &NewRows,
+        store: &GroupStore,
+        interval: &Interval,
+        is_repeated: bool,
+    ) -> Result<(), StoreError> {
+        // A count that met the rows before it was told of them would have them twice.
+        let _no_count = store.counting.lock();
+        self.link(rows.file, store, rows.row_bytes)?;
+        let range = PhysicalRange::new(rows.shard, interval);
+        let usage = &mut store.derived().usage;
+        match is_repeated {
+            true => usage.restart(&range),
+            false => usage.filled(&range),
+        }
+        Ok(())
+    }
+
     fn ingest_range(
         &self,
         id: TableId,
@@ -236,6 +260,20 @@ impl TableDir {
         range: PhysicalRange,
         span: Span,
     ) -> Result<(), StoreError> {
+        self.link(id, store, span.bytes)?;
+        // No client reads the range before a later entry activates it, so the ingestion need not hold the lock.
+        // The bound is saved with this entry. A crash may lose both and keep the file, but the entry is then replayed.
+        store.spans().add(&range, span);
+        let mut derived = store.derived();
+        let sequence = View::latest(store.db()).sequence();
+        derived.usage.restart(&range);
+        derived.ingested(range, span.newest, sequence);
+        store.rows.clear();
+        Ok(())
+    }
+
+    /// Hands the file to RocksDB, which puts it into the lowest level that has none of its keys above it.
+    fn link(&self, id: TableId, store: &GroupStore, row_bytes: u64) -> Result<(), StoreError> {
         let path = self.path_of(id);
         let link = self.path.join("ingest").with_extension(PART);
         let failed = |error: io::Error| match error.kind() {
@@ -248,17 +286,12 @@ impl TableDir {
             self.verify(id).map_err(failed)?;
         }
         // The pace counts uncompressed bytes, but a file without a summary has only its own size.
-        store.count_ingested(span.bytes.max(id.bytes));
+        store.count_ingested(row_bytes.max(id.bytes));
         // RocksDB removes the name that it is given.
         fs::hard_link(&path, &link).map_err(failed)?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         store.db().ingest_external_file_cf_opts(handle(store.db(), Family::Data), &options, vec![&link])?;
-        // No client reads the range before a later entry activates it, so the ingestion need not hold the lock.
-        // The bound is saved with this entry. A crash may lose both and keep the file, but the entry is then replayed.
-        store.spans().add(&range, span);
-        store.derived().ingested(range, span.newest, View::latest(store.db()).sequence());
-        store.rows.clear();
         crash_point(Place::TableIngested);
         Ok(())
     }

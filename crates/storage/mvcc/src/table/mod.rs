@@ -1,16 +1,20 @@
-//! Table files, which carry the versions of a moving range past the Raft log and the memtables.
+//! Table files, which carry the versions of a move or an ingestion past the Raft log and the memtables.
 //!
-//! A [`TableBuilder`] turns exported rows into a RocksDB table. Each replica of the target keeps a copy in its
-//! [`TableDir`], and links it into its store when it applies the log entry that names the file.
+//! A [`TableBuilder`] turns a move's exported rows into a RocksDB table, and a [`NewRowsBuilder`] a client's rows. Each
+//! replica keeps a copy in its [`TableDir`], and links it into its store when it applies the log entry that names the
+//! file.
 
 mod builder;
 mod dir;
 mod file;
+mod memory;
+mod new_rows;
 
 use std::fmt;
 
 pub use builder::{TableBuilder, TableSummary};
 pub use dir::{TableDir, TableHold};
+pub use new_rows::{NewRows, NewRowsBuilder};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Identifies a table file by its content.

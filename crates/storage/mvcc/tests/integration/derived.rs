@@ -57,7 +57,7 @@ fn expected(snapshot: &StoreSnapshot, range: &Interval, at: u64, reverse: bool, 
 }
 
 /// Counts the live keys. Also returns the bytes of values that the store has read.
-fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
+pub fn count(fixture: &Fixture, at: u64, reverse: bool) -> (usize, usize) {
     let mut rows = 0;
     let mut bytes = 0;
     let mut visit = |_: HeadKey<'_>, version: Option<(_, VersionHead)>, read_bytes| {
@@ -164,7 +164,7 @@ fn heads_agree_with_the_store_through_any_changes() {
 }
 
 /// Checks that the list and the scan find exactly the versions above `after`. Returns the rows that the scan read.
-fn scanned_for_changes(fixture: &Fixture, range: &Interval, after: u64) -> usize {
+pub fn scanned_for_changes(fixture: &Fixture, range: &Interval, after: u64) -> usize {
     let snapshot = fixture.store.snapshot();
     let mut found = BTreeSet::new();
     assert!(snapshot.list_recent(SHARD, range, ts(after), &mut |key, at| found.extend([(key, at)])).unwrap());

@@ -10,6 +10,7 @@ mod derived;
 mod durability;
 mod footprint;
 mod growth;
+mod ingestion;
 mod kill;
 mod link;
 mod memtables;

@@ -14,7 +14,7 @@ use crate::derived::{fill, ingest, name};
 use crate::support::*;
 
 /// Reads `keys`, and counts those that RocksDB had to look up. The store's memtable must have rows.
-fn lookups(store: &Arc<GroupStore>, keys: std::ops::Range<u64>) -> usize {
+pub fn lookups(store: &Arc<GroupStore>, keys: std::ops::Range<u64>) -> usize {
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut counters = PerfContext::default();
     let looks_up = |n: &u64| {

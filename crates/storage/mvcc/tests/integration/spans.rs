@@ -50,7 +50,7 @@ fn walked(snapshot: &StoreSnapshot, range: &Interval, after: u64) -> Vec<(Bytes,
 }
 
 /// Returns the number of versions removed.
-fn sweep(store: &GroupStore, safe_point: u64) -> u64 {
+pub fn sweep(store: &GroupStore, safe_point: u64) -> u64 {
     store.set_gc(rule(Interval::all(), safe_point, false));
     store.flush().unwrap();
     let mut removed = 0;

@@ -36,6 +36,7 @@ fn allowed(service: &str, method: &str) -> &'static str {
         | ("Transactions", "Settle")
         | ("Reservations", "Reserve") => "writer owner bearer admin root node",
         ("Kv", "CompareAndSet" | "DeleteRange" | "Increment" | "Append" | "Swap") => "owner bearer admin root node",
+        ("Ingestion", "Ingest") => "owner bearer admin root node",
         ("Activity", "ListSlow" | "ListClients")
         | ("Balance", "GetPlan" | "Explain")
         | ("Cluster", "GetStatus" | "ListNodes" | "ListGroups" | "ListAuditEvents")
@@ -101,6 +102,11 @@ fn request(service: &str, method: &str) -> Vec<u8> {
         }
         ("History", "Changes") => {
             v1::ChangesRequest { range, after_ts: 1, read_ts: 2, ..Default::default() }.encode_to_vec()
+        }
+        ("Ingestion", "Ingest") => {
+            let offer =
+                v1::IngestOffer { first_key: key.clone(), last_key: key, packed_bytes: 1, ..Default::default() };
+            v1::IngestRequest { body: Some(v1::ingest_request::Body::Offer(offer)) }.encode_to_vec()
         }
         ("Watch", "WatchOne") => {
             v1::WatchCreate { keys: range.map(v1::watch_create::Keys::Range), ..Default::default() }.encode_to_vec()

@@ -4,6 +4,7 @@ mod adoption;
 mod atomic;
 mod group;
 mod history;
+mod ingestion;
 mod txn;
 mod watch;
 
@@ -26,7 +27,15 @@ pub struct Case {
 
 /// Every case.
 pub fn all() -> Vec<Case> {
-    let files = [adoption::cases(), atomic::cases(), group::cases(), history::cases(), txn::cases(), watch::cases()];
+    let files = [
+        adoption::cases(),
+        atomic::cases(),
+        group::cases(),
+        history::cases(),
+        ingestion::cases(),
+        txn::cases(),
+        watch::cases(),
+    ];
     files.into_iter().flatten().collect()
 }
 

@@ -2,6 +2,7 @@
 
 mod adoption;
 mod differential;
+mod ingestion;
 mod isolation;
 mod legacy;
 mod served;

@@ -11,6 +11,7 @@ use drover_types::{Expectation, Interval, KeyspaceId, Reason, ShardId, TxnId, Tx
 use drover_wire::Request;
 
 use super::adoption::*;
+use crate::ingestion::{Got, MANY, ingest_through, rows};
 use crate::support::{LEFT, request, set, soon};
 
 const SERVED: KeyspaceId = KeyspaceId(3);
@@ -75,6 +76,22 @@ async fn only_the_current_writers_get_through_a_node_with_any_older_map() {
         }
     }
     send(&fixture.coordinator, Sender::Protocol { epoch: 2 }, put("k", "v")).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ingestion_gets_through_only_while_the_keyspace_is_detached() {
+    let fixture = Adoption::with_served().await;
+    let created = fixture.routes();
+    fixture.set_attached(false).await;
+    fixture.enforce().await;
+    let detached = fixture.routes();
+    let parts = ingest_through(&fixture.stale_node(&created), SERVED, fixture.now().await, rows(&[("c", MANY)])).await;
+    assert_eq!(parts, [(MANY, Got::Ingested)]);
+
+    fixture.set_attached(true).await;
+    fixture.enforce().await;
+    let parts = ingest_through(&fixture.stale_node(&detached), SERVED, fixture.now().await, rows(&[("d", MANY)])).await;
+    assert_eq!(parts, [(MANY, Got::Failed(Reason::FailedPrecondition))]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
