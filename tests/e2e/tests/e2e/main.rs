@@ -45,6 +45,7 @@ mod holds;
 mod http;
 mod identity;
 mod idle;
+mod ingestion;
 mod install;
 mod interrupted_snapshot;
 mod job_control;

@@ -37,7 +37,7 @@ async fn wait_quota(client: &Client, name: &str, is_reached: impl Fn(Quota) -> b
     wait_until(&format!("the quota of {name}"), 3 * TIMEOUT, poll).await.unwrap();
 }
 
-async fn wait_used(client: &Client, name: &str, bytes: u64) {
+pub async fn wait_used(client: &Client, name: &str, bytes: u64) {
     wait_quota(client, name, |quota| quota.used_bytes == Some(bytes) && quota.exceeded == (bytes > quota.bytes)).await;
 }
 

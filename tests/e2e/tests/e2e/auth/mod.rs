@@ -6,6 +6,7 @@ mod aws;
 mod etcd;
 mod feeds;
 mod hidden;
+mod ingestion;
 mod isolation;
 mod keyspaces;
 mod lifecycle;
