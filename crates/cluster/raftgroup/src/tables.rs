@@ -3,6 +3,7 @@
 //! A file is part of its entry: a replica has the file on disk before it appends the entry, and until it has purged it.
 //! Raft's guarantees for entries therefore hold for files too.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
@@ -21,6 +22,24 @@ const READ_BYTES: u64 = 1 << 20;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Freeing many files at once can stall the log's syncs.
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
+/// How many polls a file outlasts its last part, even if the whole log is purged.
+const GRACE_POLLS: usize = 5;
+
+/// For each recent poll that placed files, the end of the log at that time.
+///
+/// A file arrives before its entry. If the log is purged through its end, as in an idle group, the next poll would
+/// otherwise remove the file under its sender.
+#[derive(Default)]
+struct RecentPlacements(VecDeque<Option<u64>>);
+
+impl RecentPlacements {
+    /// Records a poll, and returns the index through which files may be removed.
+    fn removable_through(&mut self, placed_at: Option<u64>, purged: u64) -> u64 {
+        self.0.push_front(placed_at);
+        self.0.truncate(GRACE_POLLS);
+        self.0.iter().flatten().map(|last| last.saturating_sub(1)).fold(purged, u64::min)
+    }
+}
 
 impl Group {
     /// Stores part of a table file, as [`TableDir::append`] does.
@@ -66,19 +85,22 @@ impl Group {
     pub(crate) async fn table_removal_loop(&self) {
         let tables = self.fsm.tables();
         let mut applied = self.fsm.applied_log_id();
+        let mut recent = RecentPlacements::default();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             if tables.is_empty() {
-                // A move logs an entry before it sends files, so an idle replica can poll rarely.
+                // An entry precedes or follows almost every file, so an idle replica can poll rarely.
                 let _ = tokio::time::timeout(10 * POLL_INTERVAL, applied.changed()).await;
                 continue;
             }
             let unplaced = tables.take_unplaced();
             let Some(last) = self.last_queued_index().await else { return };
-            for id in unplaced {
-                tables.keep_through(id, last);
+            for id in &unplaced {
+                tables.keep_through(*id, last);
             }
-            if let Err(error) = self.remove_tables(self.purged()).await {
+            let placed_at = (!unplaced.is_empty()).then_some(last);
+            let through = recent.removable_through(placed_at, self.purged());
+            if let Err(error) = self.remove_tables(through).await {
                 tracing::warn!(group = %self.id, %error, "failed to remove a table file; will retry after a restart");
             }
         }
@@ -107,5 +129,21 @@ impl Group {
     fn table_error(&self, verb: &str, id: TableId, error: &io::Error) -> Error {
         let message = format!("node {} cannot {verb} table file {id}: {error}; no row was changed", self.node);
         Error::definite(Reason::Unavailable, message)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_arriving_stays_although_the_whole_log_is_purged() {
+        let mut recent = RecentPlacements::default();
+        assert_eq!(recent.removable_through(Some(7), 7), 6);
+        for _ in 1..GRACE_POLLS {
+            assert_eq!(recent.removable_through(None, 7), 6);
+        }
+        assert_eq!(recent.removable_through(None, 7), 7);
+        assert_eq!(recent.removable_through(Some(20), 9), 9);
     }
 }
