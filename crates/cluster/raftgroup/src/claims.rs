@@ -145,6 +145,16 @@ impl Leadership {
         self.cancel(&mut state, |claim| writes.clone().any(|kind| touches(kind, &claim.interval)))
     }
 
+    /// Cancels the open claims that overlap `interval`, and waits until the entries of the others are applied.
+    pub(crate) async fn end_ingestions(&self, interval: &Interval) {
+        drop(self.cancel(&mut self.claims.0.lock(), |claim| claim.interval.overlaps(interval)));
+        for write in self.pending.blocking(interval, None) {
+            if write.is_ingestion() {
+                write.resolved(None).await;
+            }
+        }
+    }
+
     /// Cancels the open claims that match, and returns the others that do.
     fn cancel(&self, state: &mut State, is_match: impl Fn(&Listed) -> bool) -> Ahead {
         let mut ahead = Vec::new();
@@ -222,6 +232,19 @@ mod tests {
         assert!(behind.now_or_never().is_some());
         assert_eq!(leadership.pending.len(), 1);
         leadership.pending.remove(ticket);
+    }
+
+    #[test]
+    fn a_range_delete_waits_until_an_ingestion_that_is_queued_has_applied() {
+        let (leadership, _) = claimed("a");
+        let (ticket, proposing) = leadership.take_claim(Timestamp::from_raw(FIRST), &Interval::prefix("a")).unwrap();
+        drop(proposing);
+        let _ordinary = leadership.pending.register(vec![Footprint::Key("b".into())]);
+        let all = Interval::all();
+        let mut ended = leadership.end_ingestions(&all).boxed();
+        assert!((&mut ended).now_or_never().is_none());
+        leadership.pending.remove(ticket);
+        assert!(ended.now_or_never().is_some());
     }
 
     #[test]

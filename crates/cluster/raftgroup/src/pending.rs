@@ -45,6 +45,11 @@ impl PendingWrite {
         first != 0 && at.is_some_and(|at| first.saturating_add(self.offset) > at.raw())
     }
 
+    /// Whether the write is an ingestion's.
+    pub(crate) fn is_ingestion(&self) -> bool {
+        self.slot.awaited.is_some()
+    }
+
     /// Waits until a read at `at` need not wait for this write any longer.
     pub async fn resolved(&self, at: Option<Timestamp>) {
         loop {

@@ -51,8 +51,10 @@ impl Group {
         // waited afterwards would block every read of its keys.
         self.throttle_write(&leadership, &op.kind, deadline).await;
         let _in_flight = self.pass_reservations(&leadership, &op, deadline).await?;
-        if matches!(op.kind, WriteKind::DeleteRange { .. }) {
-            // The batch boundary is computed from applied state, which must be current.
+        if let WriteKind::DeleteRange { interval, .. } = &op.kind {
+            // The batch boundary is computed from applied state, which must be current. A table file that applied
+            // afterwards would add all its rows to the batch.
+            Box::pin(leadership.wait_for(deadline, leadership.end_ingestions(interval))).await?;
             Box::pin(self.confirm_leadership(&leadership, deadline)).await?;
         }
         let tenant = Tenant::of_write(&op.kind, self.timestamps.routes().as_deref());

@@ -182,6 +182,19 @@ async fn an_entry_that_reads_a_claimed_interval_cancels_the_claim() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_range_delete_cancels_a_claim_before_it_counts_its_rows() {
+    let fixture = Fixture::new().await;
+    let ingestion = fixture.claim().await;
+    fixture.clock.held.send_replace(true);
+    let kind = WriteKind::DeleteRange { interval: Interval::prefix("c"), resume: None };
+    let mut delete = Box::pin(write(fixture.left(), kind));
+    tokio::time::timeout(Duration::from_millis(50), &mut delete).await.unwrap_err();
+    assert_eq!(fixture.log(&ingestion).await, Err(Reason::TxnAborted));
+    fixture.clock.held.send_replace(false);
+    delete.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_old_claim_ends_only_if_it_delays_a_read() {
     let claim_grace = Duration::from_millis(20);
     let fixture =
