@@ -60,7 +60,7 @@ impl Memory {
     /// Charges an ingestion's rows and their table file, once the earlier ingestions leave memory for them.
     pub(crate) async fn receive_ingestion(&self, bytes: usize) -> Result<(Received, SemaphorePermit<'_>), Error> {
         let turn = self.ingress().budget().ingestion_turn(bytes).await;
-        Ok((self.receive(bytes)?, turn))
+        Ok((self.receive(turn.num_permits() << 10)?, turn))
     }
 
     /// Charges a request without a wait, and ends idle streams for as long as `try_charge` fails.
@@ -238,6 +238,14 @@ mod tests {
         assert!(poll!(&mut waiting).is_pending());
         assert_eq!(poll!(Box::pin(memory.while_idle(&mut charges, 6 * MIB, pending::<()>()))), Poll::Ready(None));
         assert!(waiting.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn an_ingestion_above_the_capacity_runs_alone_and_can_receive_its_large_rows() {
+        let memory = memory();
+        let _first = memory.receive_ingestion(8 * MIB).await.unwrap();
+        assert!(memory.receive(MIB).is_ok());
+        assert!(poll!(Box::pin(memory.receive_ingestion(2 * MIB))).is_pending());
     }
 
     #[test]

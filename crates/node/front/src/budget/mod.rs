@@ -65,7 +65,9 @@ impl Budget {
         })
     }
 
-    /// Waits, behind earlier ingestions, until one of `bytes` may be charged. One that exceeds the limit runs alone.
+    /// Waits, behind earlier ingestions, until one of `bytes` may be charged. The permit has the KiB to charge. An
+    /// ingestion that exceeds the limit runs alone, and is charged only the limit, because a full lane would refuse
+    /// its own chunks.
     pub(crate) async fn ingestion_turn(&self, bytes: usize) -> SemaphorePermit<'_> {
         let kib = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX).min(ingestion_limit_kib(&self.requests));
         self.ingestion_kib.acquire_many(kib).await.expect("the semaphore is never closed")

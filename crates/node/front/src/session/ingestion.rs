@@ -133,17 +133,21 @@ async fn receive(
     offer: &IngestOffer,
     mut chunks: BoxStream<'static, Result<Bytes, Error>>,
 ) -> Result<SortedRows, Error> {
+    // Copy the chunks. Each would keep its whole message in memory, which may be far larger than its rows.
+    let mut packed = Vec::with_capacity(offer.packed_bytes);
+    while packed.len() < offer.packed_bytes {
+        let missing = offer.packed_bytes - packed.len();
+        let chunk = chunks.try_next().await?.filter(|chunk| chunk.len() <= missing).ok_or_else(differs)?;
+        packed.extend_from_slice(&chunk);
+    }
     let mut rows = SortedRows::default();
-    while rows.packed_bytes() < offer.packed_bytes
-        && let Some(chunk) = chunks.try_next().await?
-    {
-        rows.append(chunk)?;
-    }
-    if rows.packed_bytes() == offer.packed_bytes && rows.interval().as_ref() == Some(&offer.keys) {
-        return Ok(rows);
-    }
+    rows.append(packed.into())?;
+    if rows.interval().as_ref() == Some(&offer.keys) { Ok(rows) } else { Err(differs()) }
+}
+
+fn differs() -> Error {
     let message = "the rows differ from the offer in their size, first key or last key; nothing was changed";
-    Err(Error::definite(Reason::InvalidArgument, message))
+    Error::definite(Reason::InvalidArgument, message)
 }
 
 fn late() -> Error {
@@ -177,7 +181,9 @@ mod tests {
             let chunks = stream::iter(rows.chunks().to_vec()).map(Ok).boxed();
             receive(&offer, chunks).now_or_never().unwrap()
         };
-        assert_eq!(send(&offered).unwrap(), offered);
+        let received = send(&offered).unwrap();
+        assert_eq!(received, offered);
+        assert_ne!(received.chunks()[0].as_ptr(), offered.chunks()[0].as_ptr(), "no message stays in memory");
         for other in [&["a", "c", "d"][..], &["b", "c", "e"], &["b", "d"], &["b", "c", "cc", "d"], &[]] {
             assert_eq!(send(&rows(other)).unwrap_err().reason, Reason::InvalidArgument, "{other:?}");
         }
