@@ -41,7 +41,12 @@ pub async fn ingest_through(
     snapshot: Timestamp,
     rows: SortedRows,
 ) -> Vec<(usize, Got)> {
-    let parts = node.ingest(IngestTarget { sender: Sender::Native, keyspace, snapshot }, rows, soon()).await;
+    ingest_into(node, IngestTarget { sender: Sender::Native, keyspace, snapshot }, rows).await
+}
+
+/// Like [`ingest_through`], for any sender.
+pub async fn ingest_into(node: &Coordinator, target: IngestTarget, rows: SortedRows) -> Vec<(usize, Got)> {
+    let parts = node.ingest(target, rows, soon()).await;
     let got = |outcome| match outcome {
         IngestOutcome::Ingested { .. } => Got::Ingested,
         IngestOutcome::Declined(why) => Got::Declined(why),
