@@ -132,6 +132,10 @@ struct RunArgs {
     /// Mirror the workloads' keys through a feed, and compare the mirror with the store. Use it without expiry.
     #[arg(long, conflicts_with_all = ["aged", "etcd", "redis", "aws", "s3"])]
     feed: bool,
+    /// Ingest files, and make moves link into empty groups. Needs three nodes, the fault move, and kill or partition.
+    /// Implies --feed.
+    #[arg(long, conflicts_with_all = ["aged", "etcd", "redis", "aws", "s3"])]
+    bulk: bool,
     /// Run among deleted and expired keys, under a hold. Use it with the workloads set, clear and predicate.
     #[arg(long, conflicts_with_all = ["watch", "etcd", "redis", "aws", "s3"])]
     aged: bool,
@@ -331,7 +335,8 @@ impl RunArgs {
             watch: self.watch || self.etcd,
             aged: self.aged,
             gather: self.gather,
-            feed: self.feed,
+            feed: self.feed || self.bulk,
+            bulk: self.bulk,
             standby: self.standby,
             etcd: self.etcd,
             redis: self.redis,

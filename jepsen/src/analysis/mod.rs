@@ -142,6 +142,9 @@ pub fn analyze(test: &Test, facts: &Facts, history: &[Event]) -> Result<Results>
     if test.feed {
         workloads.insert("feed".to_owned(), check::feed::check(&facts.mirrored, facts.healed_at));
     }
+    if test.bulk {
+        workloads.insert("bulk".to_owned(), check::bulk::check(history));
+    }
     if test.etcd {
         workloads.insert("etcd".to_owned(), check::etcd::check(&facts.watches, history));
     }

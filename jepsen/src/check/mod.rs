@@ -5,6 +5,7 @@
 //! timestamps are in `drover-checkers`; the files here check what only this suite runs. Every workload is also checked
 //! for timestamp order and malformed values. A history without a successful operation is never valid.
 
+pub mod bulk;
 mod clear;
 mod counter;
 pub mod etcd;

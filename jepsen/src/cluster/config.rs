@@ -24,7 +24,8 @@ impl Cluster {
             table([("id", int(other)), ("grpc", addresses.advertise.into()), ("admin", addresses.admin.into())])
         });
         put(&mut root, "bootstrap.nodes", nodes.collect::<Vec<_>>().into());
-        let groups = (1..=1 + DATA_GROUPS + self.plan.extra_groups.len() as u64).map(|group| {
+        let last_group = 1 + DATA_GROUPS + self.plan.extra_groups.len() as u64 + self.plan.spare_groups;
+        let groups = (1..=last_group).map(|group| {
             let holders: Vec<Value> = self.replicas(group).into_iter().map(int).collect();
             table([("id", int(group)), ("replicas", holders.into())])
         });

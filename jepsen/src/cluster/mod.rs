@@ -49,6 +49,8 @@ pub struct Plan {
     pub extra_splits: Vec<String>,
     /// The first key of each group beyond [`DATA_GROUPS`]. They sort after all split keys.
     pub extra_groups: Vec<String>,
+    /// The number of further groups, which start without a route.
+    pub spare_groups: u64,
     /// Precedes every initial split key.
     pub prefix: &'static str,
     /// The server binary.

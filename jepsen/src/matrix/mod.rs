@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn tiers_have_the_documented_cells() {
         let ci = cells(Tier::Ci, 1, None);
-        assert_eq!(ci.len(), 44);
+        assert_eq!(ci.len(), 45);
         assert!(ci.iter().map(|test| test.time_s).sum::<u64>() <= 21 * 60);
         let nightly = cells(Tier::Nightly, 1, None);
         assert_eq!(nightly.len(), 168);
@@ -236,7 +236,7 @@ mod tests {
         let soak = cells(Tier::Soak, 1, Some(5));
         assert_eq!((soak.len(), soak[0].time_s, soak[0].workloads.len()), (1, 5, Kind::NATIVE.len()));
         assert_eq!([&ci, &nightly, &soak].map(|cells| requires_move_coverage(cells)), [false, true, false]);
-        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=44).collect::<Vec<_>>());
+        assert_eq!(ci.iter().map(|test| test.seed).collect::<Vec<_>>(), (1..=45).collect::<Vec<_>>());
         // Cell names become directory names.
         assert!(nightly.iter().chain(&soak).all(|test| test.name().len() <= 64));
     }
@@ -253,7 +253,7 @@ mod tests {
         let paths = Paths { drover: "".into(), store: "".into(), work: "".into() };
         let stop = CancellationToken::new();
         stop.cancel();
-        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 44);
+        assert_eq!(run_all(&cells(Tier::Ci, 1, None), &paths, Options::default(), &stop).await, 45);
     }
 
     /// Returns the results of an empty run.

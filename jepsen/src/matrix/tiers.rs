@@ -13,7 +13,7 @@ use crate::workload::Kind::{Append, Bank, Clear, Counter, Delete, Expiry, Settle
 pub enum Tier {
     /// Four workloads with five fault sets each, the liveness faults, the planner, TLS, adoption, watches, etcd,
     /// Redis, DynamoDB, SQS, S3, 100 groups, power failures, bad disks, aged data, a standby, paused
-    /// virtual machines and a feed.
+    /// virtual machines, a feed, and ingestions with linked splits.
     Ci,
     /// Every workload with every fault that the guarantees cover.
     Nightly,
@@ -147,6 +147,7 @@ fn ci() -> Vec<Test> {
         rate: 100,
         ..light(true, &[Kind::Register, Kind::Tally], &[Kill, Partition, Move])
     };
+    let bulk = Test { bulk: true, ..feed.clone() };
     let features = [planner, tls, adoption, watch, both];
     safety
         .chain(liveness)
@@ -154,7 +155,7 @@ fn ci() -> Vec<Test> {
         .chain(ports())
         .chain([idle])
         .chain(disks())
-        .chain([aged, standby, frozen, gather, feed])
+        .chain([aged, standby, frozen, gather, feed, bulk])
         .collect()
 }
 

@@ -35,6 +35,8 @@ pub const UNWATCHED: &str = "unwatched";
 pub const BOTH: &str = "both were running";
 /// History field that marks a move whose write pause was extended.
 pub const LONGER_PAUSE: &str = "longer_pause";
+/// History field that says whether a move has linked its files instead of copying its rows.
+pub const LINKED: &str = "linked";
 
 impl Nemesis {
     /// Runs one move, and starts it again if it was abandoned.
@@ -83,6 +85,7 @@ impl Nemesis {
             if has_ended(job.phase()) {
                 let done = job.phase() == JobPhase::Done;
                 what["ended"] = if done { "done".into() } else { "abandoned".into() };
+                what[LINKED] = job.linked.into();
                 let meant = if fault == Fault::Abandon { !done } else { done && acted };
                 let outcome = if meant { Outcome::Installed } else { Outcome::Unclear };
                 return Ok(Attempt { outcome, what, undo: Undo::Nothing });

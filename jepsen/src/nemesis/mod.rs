@@ -8,6 +8,7 @@
 mod act;
 mod adopt;
 mod bad_disk;
+mod bulk;
 mod certificates;
 mod crash;
 mod damage;
@@ -36,6 +37,7 @@ use std::time::Duration;
 pub use adopt::{ADOPTED_PREFIX, KEYSPACE, prepare_adoption};
 use anyhow::{Result, ensure};
 pub(crate) use bad_disk::{Harm, NOT_HEALED};
+pub use bulk::{BulkSchedule, SPARE_GROUPS};
 use bytes::Bytes;
 pub use crash::{phase, points};
 use drover_checkers::history::Recorder;
@@ -43,7 +45,7 @@ use drover_client::{Client, GroupId};
 use drover_guards::CrashPoint;
 use drover_testkit::preload::Clock;
 pub use fault::Fault;
-pub use jobs::{BOTH, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
+pub use jobs::{BOTH, LINKED, LONGER_PAUSE, SECOND, UNWATCHED, assist_job};
 pub use liveness::LOG_QUEUE_BYTES;
 pub use marker::{FaultMarker, HealMarker};
 pub use planner::{AUDIT, Work, prepare_planner, start_repairs, stop_planner};
@@ -181,6 +183,8 @@ pub struct Nemesis {
     pub faults: Vec<Fault>,
     /// Whether the planner is also made to gather routes and join groups.
     pub gather: bool,
+    /// Set if moves are linked splits, and kills and partitions must interrupt those and the ingestions.
+    pub bulk: Option<Arc<BulkSchedule>>,
     /// The duration and spacing of faults.
     pub pace: Pace,
     /// Returns keys in current use, as split points.
@@ -210,8 +214,16 @@ impl Nemesis {
         let owner = format!("{}-{number}", fault.name());
         let rest_ms = if fault.is_brief() { SHORT_REST_MS } else { self.pace.rest_ms };
         while self.rest(rest_ms, &mut rng, &stop).await {
+            let turn = match (&self.bulk, fault) {
+                (Some(schedule), Fault::Kill | Fault::Partition) => Some(schedule.before_fault(&mut rng).await),
+                _ => None,
+            };
+            if stop.is_cancelled() {
+                break;
+            }
             self.record("start", fault, number, json!({"asked": true}));
             let attempt = match fault {
+                Fault::Move if let Some(schedule) = &self.bulk => self.linked_split(schedule, &mut rng, &stop).await,
                 Fault::Move | Fault::Abandon | Fault::JobPause => self.moves(fault, &mut rng, &stop).await,
                 Fault::Merge => self.merge(&mut rng, &stop).await,
                 Fault::CrashTxn | Fault::CrashMove => self.crash(fault, &mut rng, &stop).await,
@@ -234,6 +246,7 @@ impl Nemesis {
                 Err(error) => json!({"why": format!("{error:#}")}),
             };
             self.record("stop", fault, number, healed);
+            drop(turn);
             if matches!(fault, Fault::Kill | Fault::Power | Fault::Partition | Fault::Split)
                 && attempt.outcome == Outcome::Installed
             {

@@ -182,14 +182,18 @@ fn handed_over(active: &Change, changes: &[Change], clocks_agree: bool) -> Resul
     }
     let scanned = |change: &&Change| change.step == "scanned" && change.armed_at == active.armed_at;
     // A repeated scan for the same arming yields the same checksum.
-    let Some(base) = changes.iter().filter(|change| change.job == active.job).find(scanned) else {
-        return Err(format!("{what}, but the source checksum is missing"));
-    };
-    let rows = base.rows.wrapping_add(closed.rows);
-    let checksum = base.checksum.wrapping_add(closed.checksum);
+    let base = changes.iter().filter(|change| change.job == active.job).find(scanned);
+    // A link has no scan, and both groups' checksums cover only the tracked writes. A copy without a scan differs from
+    // those by the rows that it has copied.
+    let rows = base.map_or(0, |base| base.rows).wrapping_add(closed.rows);
+    let checksum = base.map_or(0, |base| base.checksum).wrapping_add(closed.checksum);
     if closed.armed_at != active.armed_at || (rows, checksum) != (active.rows, active.checksum) {
+        let source = match base {
+            Some(_) => "the source had",
+            None => "the source checksum is missing, and a link would have",
+        };
         return Err(format!(
-            "{what} with {} rows, checksum {:032x}; the source had {rows}, {checksum:032x}",
+            "{what} with {} rows, checksum {:032x}; {source} {rows}, {checksum:032x}",
             active.rows, active.checksum
         ));
     }
@@ -261,6 +265,18 @@ pub(super) mod tests {
             (3, text("c"), text("f"), None),
         ];
         assert_eq!(spans, expect);
+    }
+
+    #[test]
+    fn a_link_has_no_scan_and_must_have_the_tracked_writes() {
+        let linked = |checksum| {
+            let mut all = moved();
+            all[7] = Change { rows: 1, checksum, ..all[7].clone() };
+            all.remove(0);
+            problems(all)
+        };
+        assert_eq!(linked(100), [""; 0]);
+        assert!(linked(101)[0].contains("a link would have"));
     }
 
     #[test]

@@ -21,12 +21,13 @@ use super::{Comparisons, Facts, INTERRUPTED, Test, UNREAD, heal, millis};
 use crate::analysis;
 use crate::cluster::Cluster;
 use crate::nemesis::{
-    Fault, KEYSPACE, Nemesis, Probe, Target, prepare_adoption, prepare_planner, start_repairs, stop_planner,
+    BulkSchedule, Fault, KEYSPACE, Nemesis, Probe, Target, prepare_adoption, prepare_planner, start_repairs,
+    stop_planner,
 };
 use crate::routes::{self, Maps};
 use crate::workload::{
-    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, Mirror, REDIS_KEYSPACE, RedisClient, S3Client,
-    Watchers, age, bound_to, final_reads, set_up, sparse,
+    AwsClient, Clients, ETCD_KEYSPACE, EtcdClient, Generator, Kind, Loader, Mirror, REDIS_KEYSPACE, RedisClient,
+    S3Client, Watchers, age, bound_to, final_reads, set_up, sparse,
 };
 
 /// The client request deadline.
@@ -59,7 +60,10 @@ pub(super) async fn drive(
     let maps = Arc::new(Maps::default());
     let watcher = tokio::spawn(routes::watch(gateways.clone(), test.prefix(), Arc::clone(&maps), healed.clone()));
     let compared = driver.start_comparing(&halt);
-    let nemeses = driver.nemeses(&load).await?;
+    let bulk = test.bulk.then(Arc::<BulkSchedule>::default);
+    let nemeses = driver.nemeses(&load, bulk.as_ref()).await?;
+    let loader = Loader { clients: sides[0].clone(), recorder: Arc::clone(recorder) };
+    let loading = bulk.map(|schedule| tokio::spawn(loader.clone().run(schedule, test.seed, halt.clone())));
     let broken = run_nemeses(test, &nemeses, cluster, recorder, stop).await;
 
     let healed_at = Instant::now();
@@ -72,6 +76,7 @@ pub(super) async fn drive(
     let failed = [broken, ready].into_iter().filter_map(Result::err);
     facts.problems.extend(failed.map(|why| format!("{why:#}")));
     if is_lost {
+        halt.cancel();
         healed.cancel();
         bail!("nodes exited unexpectedly; skipping the remaining checks");
     }
@@ -87,6 +92,10 @@ pub(super) async fn drive(
     while let Some(ended) = load.workers.join_next().await {
         ended.context("a client task failed")?;
     }
+    let ingestions = match loading {
+        Some(loading) => loading.await.context("the loader's task failed")??,
+        None => Vec::new(),
+    };
     let (differences, comparisons) = compared.await.context("the replica comparison task failed")?;
     facts.problems.extend(differences);
     facts.comparisons = comparisons;
@@ -96,6 +105,9 @@ pub(super) async fn drive(
     facts.log_bytes_at_recovery = cluster.nodes().into_iter().map(|node| cluster.log_len(node)).collect();
 
     driver.read_everything(&load, facts).await;
+    if let Err(why) = loader.read_all(&ingestions).await {
+        facts.problems.push(format!("{UNREAD} {why:#}"));
+    }
     if let Some(mirror) = mirror {
         facts.mirrored = mirror.finish().await;
     }
@@ -278,7 +290,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Creates a nemesis for each of the test's faults.
-    async fn nemeses(&self, load: &Load) -> Result<Vec<(Fault, Nemesis)>> {
+    async fn nemeses(&self, load: &Load, bulk: Option<&Arc<BulkSchedule>>) -> Result<Vec<(Fault, Nemesis)>> {
         let Self { test, kinds, cluster, recorder, .. } = *self;
         let mut nemeses = Vec::new();
         let hot = {
@@ -302,6 +314,7 @@ impl<'a> Driver<'a> {
                 prefix_turns: Arc::default(),
                 faults: test.nemeses.clone(),
                 gather: test.gather,
+                bulk: bulk.cloned(),
                 tried: Arc::default(),
                 traffic: Arc::clone(&load.traffic),
             };

@@ -32,7 +32,7 @@ use crate::analysis::{self, Results};
 use crate::check::feed::Mirrored;
 use crate::check::watch::Watched;
 use crate::cluster::{Cluster, Exit, Plan, READY_TIMEOUT};
-use crate::nemesis::{ADOPTED_PREFIX, Activity, Fault, HealMarker, Pace, Probe};
+use crate::nemesis::{ADOPTED_PREFIX, Activity, Fault, HealMarker, Pace, Probe, SPARE_GROUPS};
 use crate::net::Net;
 use crate::ownership::{self, Ownership};
 use crate::routes::Row;
@@ -58,6 +58,9 @@ pub struct Test {
     /// Whether a feed's consumers mirror the workloads' keys. These must not expire, and it excludes the ports.
     #[serde(default)]
     pub feed: bool,
+    /// Whether files are ingested among the workloads' keys, and moves are linked splits. It needs `feed`.
+    #[serde(default)]
+    pub bulk: bool,
     /// Whether the workloads run among dead keys, under a hold. It excludes `watch` and the ports.
     #[serde(default)]
     pub aged: bool,
@@ -128,7 +131,7 @@ impl Test {
         let faults: Vec<&str> = self.nemeses.iter().map(|fault| fault.name()).collect();
         let mode = self.protocol().or(self.watch.then_some("watch")).or(self.aged.then_some("aged"));
         let mode = mode.or(self.standby.then_some("standby")).or(self.gather.then_some("gather"));
-        let mode = mode.or(self.feed.then_some("feed"));
+        let mode = mode.or(self.bulk.then_some("bulk")).or(self.feed.then_some("feed"));
         let mode = mode.map_or(String::new(), |mode| format!("{mode}-"));
         format!("{mode}{}-{}", short(&workloads, "workloads"), short(&faults, "faults"))
     }
@@ -190,6 +193,12 @@ impl Test {
             ensure!(conflicting.count() == 1, "run certificates once, and without clock, damage, probe and replace");
         }
         ensure!(!self.gather || self.nemeses.contains(&Fault::Planner), "--gather needs the fault planner");
+        if self.bulk {
+            let has = |fault| self.nemeses.contains(&fault);
+            let has_faults = has(Fault::Move) && (has(Fault::Kill) || has(Fault::Partition));
+            ensure!(has_faults, "--bulk needs the fault move, and kill or partition");
+            ensure!(self.nodes == 3, "--bulk needs --nodes 3, because a link stays on the nodes of its source");
+        }
         if self.nemeses.contains(&Fault::Planner) {
             use Fault::{Damage, Membership, Planner, Probe, Replace};
             let placing =
@@ -356,6 +365,7 @@ pub async fn run(test: &Test, paths: &Paths, stop: &CancellationToken) -> Result
         replicas: if test.checks_liveness() { test.nodes } else { 3 },
         extra_splits: set_splits(of_sets),
         extra_groups: if kinds.contains(&Kind::Sparse) { sparse::keys() } else { Vec::new() },
+        spare_groups: if test.bulk { SPARE_GROUPS } else { 0 },
         prefix: test.prefix(),
         binary: paths.drover.clone(),
         settings: settings(test)?,

@@ -14,6 +14,7 @@ use super::{Test, heal};
 use crate::analysis::{
     actions, never_harmed, never_interrupted, never_moved, never_woken, too_few_successes, without_action,
 };
+use crate::check::bulk;
 use crate::check::objects::missing_race;
 use crate::cluster::Cluster;
 use crate::nemesis::{Fault, Nemesis};
@@ -134,8 +135,8 @@ async fn wait_for_all(nemeses: &[(Fault, Nemesis)], time: Duration) {
 }
 
 /// Extends the run, with its faults, until enough operations have succeeded. A run with such a minimum also waits for
-/// the races and moves that the S3 workloads require, for aimed power failures, for every target, and for idle groups
-/// to wake.
+/// the races and moves that the S3 workloads require, for aimed power failures, for every target, for idle groups to
+/// wake, and for ingestions and links that meet faults.
 async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
     const OVERTIME: Duration = Duration::from_secs(300);
     let until = Instant::now() + OVERTIME;
@@ -146,6 +147,7 @@ async fn wait_for_coverage(recorder: &Recorder, test: &Test) {
             || !never_interrupted(&test.power_during, &history).is_empty()
             || !without_action("target", &test.targets, &history).is_empty()
             || never_woken(test, &history).is_some()
+            || (test.bulk && bulk::missing(&history).is_some())
             || test
                 .workloads
                 .iter()

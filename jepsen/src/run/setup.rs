@@ -55,6 +55,9 @@ pub(super) fn settings(test: &Test) -> Result<BTreeMap<String, toml::Value>> {
         // A range that exceeds one chunk moves in table files.
         set("migration.chunk_bytes", "16KiB".into());
     }
+    if test.bulk {
+        set("migration.min_link_bytes", 0.into());
+    }
     if test.nemeses.contains(&Fault::Planner) {
         set("statistics.window_ms", "250ms".into());
         // The locks of a killed coordinator hold up moves and merges until they expire.

@@ -13,6 +13,7 @@ use drover_client::{
     ChangesQuery, Client, Detail, End, Error, Feed, FeedBatch, FeedQuery, Interval, Reason, Timestamp,
 };
 use drover_workloads::parse_number;
+use md5::{Digest, Md5};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -36,6 +37,8 @@ const INITIAL_OPERATIONS: usize = 100;
 const PAUSE: Duration = Duration::from_millis(100);
 /// The deadline of a consumer's calls. The batch after an outage is large.
 const DEADLINE: Duration = Duration::from_secs(10);
+/// The mirror keeps only the digest of a longer value, so that a batch of ingested rows fits into a transaction.
+const MAX_COPIED_BYTES: usize = 1 << 10;
 
 /// The running consumers of a test.
 #[derive(Debug)]
@@ -86,8 +89,7 @@ impl Mirror {
         let keys = self.shared.keys();
         let mut mirrored = Mirrored::default();
         let rows_at = async |at| clients.named(clients.own.snapshot(Some(at)).scan(keys.clone(), false, 0).await?);
-        let text = |value: &[u8]| value.escape_ascii().to_string();
-        mirrored.rows = rows_at(end).await?.into_iter().map(|(key, value)| (key, text(&value))).collect();
+        mirrored.rows = rows_at(end).await?.into_iter().map(|(key, value)| (key, copy_of(&value))).collect();
         mirrored.versions = rows_at(start).await?.into_iter().map(|(key, _)| (key, 1)).collect();
         mirrored.initial_rows = mirrored.versions.len() as u64;
         let mut pages = clients.own.changes(ChangesQuery::new(keys.clone(), start, end));
@@ -97,7 +99,7 @@ impl Mirror {
             }
         }
         for (key, value) in clients.rows(COPIES).await? {
-            mirrored.copies.insert(key[COPIES.len()..].to_owned(), text(&value));
+            mirrored.copies.insert(key[COPIES.len()..].to_owned(), String::from_utf8_lossy(&value).into_owned());
         }
         for (key, count) in clients.rows(COUNTS).await? {
             mirrored.counts.insert(key[COUNTS.len()..].to_owned(), parse_number(&count)?);
@@ -209,7 +211,7 @@ impl Consumer<'_> {
             let name = clients.name(&event.key)?;
             let [copy, count] = [COPIES, COUNTS].map(|prefix| clients.key(&format!("{prefix}{name}")));
             match &event.version {
-                Some(version) => txn.put(copy, version.value.clone()),
+                Some(version) => txn.put(copy, copy_of(&version.value)),
                 None => txn.delete(copy),
             }
             txn.increment(count, 1)?;
@@ -229,6 +231,14 @@ impl Consumer<'_> {
             outcome: result.clone().unwrap_or_else(|error| Outcome::Failed(error.to_string())),
         });
         result
+    }
+}
+
+/// Returns what the mirror stores for a value.
+fn copy_of(value: &[u8]) -> String {
+    match value.len() {
+        ..=MAX_COPIED_BYTES => value.escape_ascii().to_string(),
+        bytes => format!("{bytes} bytes with the digest {}", Md5::digest(value)[..].escape_ascii()),
     }
 }
 

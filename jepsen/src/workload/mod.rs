@@ -9,6 +9,7 @@
 
 mod aged;
 mod aws;
+mod bulk;
 mod clear;
 mod clients;
 mod count;
@@ -28,6 +29,7 @@ mod watch;
 
 pub use aged::age;
 pub use aws::AwsClient;
+pub use bulk::Loader;
 pub(crate) use clear::CLEARED;
 pub use clients::Clients;
 use drover_client::Client;
