@@ -83,11 +83,14 @@ impl Fixture {
         self.rows.insert(key.into(), "put".into());
     }
 
+    fn expect_rows(&mut self, rows: &SortedRows) {
+        self.rows.extend(rows.iter().map(|row| (Bytes::copy_from_slice(row.key), Bytes::copy_from_slice(row.value))));
+    }
+
     /// Expects the rows of the parts that were ingested, and returns all outcomes.
     fn record(&mut self, parts: &[IngestPart]) -> Vec<&'static str> {
         for part in parts.iter().filter(|part| matches!(part.outcome, IngestOutcome::Ingested { .. })) {
-            let rows = part.rows.iter();
-            self.rows.extend(rows.map(|row| (Bytes::copy_from_slice(row.key), Bytes::copy_from_slice(row.value))));
+            self.expect_rows(&part.rows);
         }
         outcomes(parts)
     }
@@ -255,6 +258,44 @@ async fn a_coordinator_ingests_its_rows_once_whichever_replica_crashes() {
     fixture.cluster.kill_all().unwrap();
     fixture.cluster.start_all(TIMEOUT).await.unwrap();
     fixture.assert_intact().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "deep tier"]
+async fn a_file_is_whole_or_absent_wherever_its_coordinator_crashes() {
+    let mut fixture = Fixture::start(builder()).await;
+    // Columns: the point, the coordinator as an index into `spread`, and whether the entry has committed by then.
+    let cases = [
+        (Place::IngestionClaimed, 2, false),
+        (Place::IngestionSent, 2, false),
+        (Place::IngestionUnproposed, 1, false),
+        (Place::TableIngested, 1, true),
+        (Place::IngestionApplied, 1, true),
+    ];
+    for point in CrashPoint::all().filter(|point| point.to_string().starts_with("ingestion.")) {
+        assert!(cases.iter().any(|(place, ..)| point == CrashPoint::At(*place)), "no case crashes at {point}");
+    }
+    for (round, (place, role, has_committed)) in cases.into_iter().enumerate() {
+        let victim = fixture.spread().await[role];
+        let point = CrashPoint::At(place);
+        fixture.cluster.node(victim).arm(Some(point), None).unwrap();
+        let prefix = format!("c{round}/");
+        let file = rows(&[&prefix]);
+        let ingestion = tokio::spawn(fixture.client_of(victim).await.ingest(file.clone(), None));
+        fixture.cluster.node(victim).wait_crash(point, TIMEOUT).await.unwrap();
+        // The client would send the rows again once its node is back.
+        ingestion.abort();
+        fixture.release(victim);
+        fixture.cluster.node(victim).start().unwrap();
+        fixture.cluster.wait_ready(TIMEOUT).await.unwrap();
+
+        let found = fixture.client.count(Interval::prefix(prefix), None).await.unwrap();
+        assert_eq!(found, if has_committed { MANY as u64 } else { 0 }, "{point}");
+        let again = fixture.client.ingest(file.clone(), None).await;
+        assert_eq!(outcomes(&again), [if has_committed { "occupied" } else { "ingested" }], "{point}");
+        fixture.expect_rows(&file);
+        fixture.assert_intact().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

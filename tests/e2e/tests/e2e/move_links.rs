@@ -199,6 +199,9 @@ async fn a_link_survives_a_crash_at_each_of_its_steps() {
         (Place::LinkSwitched, 2, Some(true)),
         (Place::LinkImported, 0, Some(true)),
     ];
+    for point in CrashPoint::all().filter(|point| point.to_string().starts_with("link.")) {
+        assert!(cases.iter().any(|(place, ..)| point == CrashPoint::At(*place)), "no case crashes at {point}");
+    }
     for (place, role, links) in cases {
         let victim = fixture.spread().await[role];
         let node = fixture.cluster.node(victim);
