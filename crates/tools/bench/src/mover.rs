@@ -60,6 +60,8 @@ pub struct Moved {
     pub backfill: Duration,
     /// Row bytes copied, as reported by polls. A row that changed during the move counts each time it is copied.
     pub bytes: u64,
+    /// Whether the range's files were linked. Only the writes during the move were copied then.
+    pub linked: bool,
     /// Number of times writes were fenced.
     pub fences: u64,
     /// Time windows covering the fences and the cutover, each from the last poll before to the first poll after.
@@ -158,8 +160,9 @@ pub async fn move_range(
             JobPhase::Done => {
                 let backfill = backfill.unwrap_or(now);
                 let fences = record.fences.into();
+                let linked = record.linked;
                 let closed = closed.times;
-                return Ok(Moved { job, source, target, began, took: now, backfill, bytes, fences, closed });
+                return Ok(Moved { job, source, target, began, took: now, backfill, bytes, linked, fences, closed });
             }
             _ => {}
         }

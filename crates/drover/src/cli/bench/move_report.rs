@@ -56,19 +56,19 @@ impl MoveReport {
         first.into_iter().chain(met).chain(self.flaws.described.iter().cloned())
     }
 
-    /// Bytes that a move copied. Progress reports may lag, but every row was copied at least once.
+    /// Bytes that a move copied. Progress reports may lag, but without a link every row was copied at least once.
     fn copied(&self, moved: &Moved) -> u64 {
-        moved.bytes.max(self.loaded.bytes)
+        if moved.linked { moved.bytes } else { moved.bytes.max(self.loaded.bytes) }
     }
 
-    /// Counts each value once, as the load rate does.
-    fn copy_rate(&self, moved: &Moved) -> f64 {
-        megabytes_per_second(self.loaded.bytes, moved.backfill)
+    /// Counts each value once, as the load rate does. A linked move has no rate.
+    fn copy_rate(&self, moved: &Moved) -> Option<f64> {
+        (!moved.linked).then(|| megabytes_per_second(self.loaded.bytes, moved.backfill))
     }
 
-    /// The median copy rate over all moves.
+    /// The median copy rate of the moves that copied the range.
     fn median_copy_rate(&self) -> Option<f64> {
-        let mut rates: Vec<f64> = self.moves.iter().map(|moved| self.copy_rate(moved)).collect();
+        let mut rates: Vec<f64> = self.moves.iter().filter_map(|moved| self.copy_rate(moved)).collect();
         rates.sort_unstable_by(f64::total_cmp);
         rates.get(rates.len().saturating_sub(1) / 2).copied()
     }
@@ -120,7 +120,7 @@ impl MoveReport {
                 moved.target.to_string(),
                 millis(moved.took).to_string(),
                 mb(self.copied(moved)),
-                format!("{:.1}", self.copy_rate(moved)),
+                self.copy_rate(moved).map_or_else(|| "linked".to_owned(), |rate| format!("{rate:.1}")),
                 shown(self.seen.writes.pause_us(n)),
                 shown(self.cutovers[n][0]),
                 shown(self.seen.reads.pause_us(n)),
@@ -239,6 +239,7 @@ impl MoveReport {
             "took_ms": millis(moved.took),
             "backfill_ms": millis(moved.backfill),
             "bytes_copied": self.copied(moved),
+            "linked": moved.linked,
             "fences": moved.fences,
             "write_longest_us": self.seen.writes.pause_us(n),
             "write_handover_us": self.cutovers[n][0],
@@ -268,6 +269,7 @@ mod tests {
             took: Duration::from_millis(ms + 50),
             backfill: Duration::from_millis(ms),
             bytes,
+            linked: false,
             fences: 1,
             closed: Vec::new(),
         };
@@ -288,7 +290,7 @@ mod tests {
     fn copy_rate_is_the_median_and_counts_each_row_once() {
         let report = report();
         assert_eq!(report.median_copy_rate(), Some(50.0));
-        assert_eq!(report.copy_rate(&report.moves[0]), 25.0);
+        assert_eq!(report.copy_rate(&report.moves[0]), Some(25.0));
         let json = report.json(&json!({ "megabytes": 10 }));
         assert_eq!((&json["megabytes"], &json["copy_to_load"]), (&10.into(), &json!(1.0)));
         assert_eq!((&json["each"][0]["bytes_copied"], &json["total_p50_ms"]), (&10_000_000.into(), &250.into()));
@@ -298,6 +300,20 @@ mod tests {
             (&json["each"][0]["write_handover_us"], &json["read_handover_max_us"]),
             (&9_000.into(), &Value::Null)
         );
+    }
+
+    #[test]
+    fn a_linked_move_has_no_copy_rate() {
+        let mut report = report();
+        report.moves[1] = Moved { linked: true, bytes: 300, ..report.moves[1].clone() };
+        assert_eq!(report.median_copy_rate(), Some(25.0));
+        let json = report.json(&Value::Null);
+        assert_eq!((&json["each"][1]["linked"], &json["each"][1]["bytes_copied"]), (&true.into(), &300.into()));
+
+        report.moves.iter_mut().for_each(|moved| moved.linked = true);
+        assert_eq!(report.json(&Value::Null)["copy_mb_per_second"], Value::Null);
+        let text = printed(|output| report.print(false, &Value::Null, output));
+        assert!(text.contains("linked") && !text.contains("times the load rate"), "{text}");
     }
 
     #[test]
