@@ -4,8 +4,21 @@
 #
 #   MEGABYTES=12000    total size of the values, which have 1,000 bytes and compress about fivefold
 #   POLICY="group_bytes=8GiB"    so that the data must split; for a trial with MEGABYTES=200: "group_bytes=130MB dead_after=10s"
+#
+# `scripts/bench volume BEFORE [AFTER]` instead compares two builds, each with its own command line. It measures sorted
+# and shuffled loads, backups and restores with values of 1,000 and of 100 bytes, a repair, a move and splits.
+#
+#   MEGABYTES=1000                total size of the values, except for the splits
+#   SPLIT_MEGABYTES="300 3000"    sizes of the groups that are split in half; a link needs 100 or more
+#   ROWS="1000 100 split"         a selection; the repair and the move belong to 1000
+#   ROUNDS=1                      pairs of runs; the order alternates
 
 # shellcheck shell=bash
+
+if [[ -n "${BEFORE:-}" ]]; then
+    source "$ROOT/scripts/benchmarks/lib/bulk.sh"
+    exit
+fi
 
 MEGABYTES="${MEGABYTES:-12000}"
 POLICY="${POLICY:-group_bytes=8GiB}"

@@ -74,11 +74,17 @@ cpu_ms() {
     for pid; do cat "/proc/$pid/stat"; done | awk -v hertz="$(getconf CLK_TCK)" '{ sum += $14 + $15 } END { printf "%.0f\n", sum * 1000 / hertz }'
 }
 
-# Loads the keys of `drover bench` in order. The values have 1,000 bytes and compress about fivefold.
+# Prints the keys of `drover bench` in order, as TSV. Each value repeats its first fifth, and so compresses well.
+#   print_rows KEYS VALUE_BYTES
+print_rows() {
+    head -c $((3 * $1 * $2 / 20)) /dev/urandom | base64 -w $(($2 / 5)) |
+        awk '{ printf "bench/%012.0f\t%s%s%s%s%s\n", NR - 1, $0, $0, $0, $0, $0 }'
+}
+
+# Loads such rows with 1,000-byte values. They come from a pipe, so they are written in transactions.
 #   load_rows KEYS
 load_rows() {
-    head -c $((150 * $1)) /dev/urandom | base64 -w 200 |
-        awk '{ printf "bench/%012.0f\t%s%s%s%s%s\n", NR - 1, $0, $0, $0, $0, $0 }' | drover load --format tsv - >&2
+    print_rows "$1" 1000 | drover load --format tsv - >&2
 }
 
 # Installs the Python client into $WORK/site, where `age` expects it.
