@@ -16,7 +16,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use crate::format::block::between;
 use crate::plan::locate;
 use crate::plan::spans::MIN_SAMPLE_ROWS;
-use crate::{Cursor, Keyspace, Row, Settings};
+use crate::{Cursor, FileSink, Keyspace, Row, Settings};
 
 /// Unlike [`crate::Result`], it has the client's error, so that callers can test the reason.
 type Result<T> = std::result::Result<T, Error>;
@@ -123,6 +123,8 @@ pub trait Cluster: Send + Sync {
     async fn count(&self, interval: &Interval) -> Result<u64>;
     /// Writes ascending rows atomically, unless a key from the first to the last has changed since `snapshot`.
     async fn insert(&self, snapshot: Timestamp, rows: &[Row]) -> Result<()>;
+    /// Takes table files for this keyspace, without further retries.
+    fn file_sink(&self) -> &dyn FileSink;
     async fn settings(&self) -> Result<Settings>;
     /// Returns the keyspaces whose grants were left out, because the cluster lacks them.
     async fn set_settings(&self, settings: &Settings) -> Result<Vec<String>>;
@@ -393,6 +395,10 @@ impl Cluster for Connection {
         let transaction = self.client.begin_at(snapshot);
         transaction.add_read_range(between(&first.key, &last.key));
         commit(transaction, rows).await
+    }
+
+    fn file_sink(&self) -> &dyn FileSink {
+        &self.client
     }
 
     async fn get(&self, keys: &[Bytes], at: Timestamp) -> Result<Vec<Row>> {

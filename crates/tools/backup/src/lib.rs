@@ -42,6 +42,7 @@ mod error;
 mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod ingest;
 mod limits;
 mod location;
 mod markers;
@@ -73,6 +74,7 @@ pub use format::id::Id;
 pub use format::keyspace::Keyspace;
 pub use format::manifest::Settings;
 pub use format::note::Existing;
+pub use ingest::{FileSink, Ingester, UnpackedRow, unpack_chunk};
 pub use location::Location;
 pub use plan::failures::Failures;
 pub use plan::patch::{Outcome, Tally, is_lock};

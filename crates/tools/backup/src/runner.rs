@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use crate::format::fact::Fact;
 use crate::format::part::Sizes;
 use crate::format::shared::SliceId;
+use crate::plan::file::FileSizes;
 use crate::plan::fit::Fit;
 use crate::share::Share;
 use crate::{Cluster, Existing, Id, Progress, Recipients, Repository, Result};
@@ -20,7 +21,10 @@ pub struct Runner {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) progress: Progress,
     pub(crate) parallel: Option<usize>,
+    /// Whether the caller has asked for one transaction at a time, which rules out table files.
+    pub(crate) is_serial: bool,
     pub(crate) sizes: Sizes,
+    pub(crate) file_sizes: FileSizes,
     /// The size to aim for in a span of a backup and in a slice of a shared restore.
     pub(crate) span_bytes: usize,
     /// Whether blocks record their longest key and value.
@@ -41,7 +45,7 @@ pub struct Runner {
     pub(crate) slice: Option<SliceId>,
     /// How long a worker waits for another one before it does that one's work.
     pub(crate) takeover_delay: Duration,
-    bytes_per_second: u64,
+    pub(crate) bytes_per_second: u64,
     /// When the rate limit allows more bytes.
     paced_until: Arc<Mutex<Instant>>,
 }
@@ -53,7 +57,9 @@ impl Runner {
             cluster,
             progress: Progress::default(),
             parallel: None,
+            is_serial: false,
             sizes: Sizes { block_bytes: 512 << 10, part_bytes: 16 << 20 },
+            file_sizes: FileSizes::default(),
             span_bytes: 16 << 20,
             records_longest: false,
             merge_bytes: 96 << 20,
@@ -74,9 +80,11 @@ impl Runner {
     }
 
     /// Sets how many spans a backup copies, or at most how many transactions a restore runs in all groups, at once.
+    /// The same limit applies to a restore's table files, and with 1 it sends none.
     #[must_use]
     pub fn parallel(self, parallel: Option<usize>) -> Self {
-        Self { parallel: parallel.map(|parallel| parallel.max(1)), ..self }
+        let parallel = parallel.map(|parallel| parallel.max(1));
+        Self { parallel, is_serial: parallel == Some(1), ..self }
     }
 
     /// Limits the rate of uncompressed keys and values. Zero means no limit.

@@ -65,6 +65,12 @@ impl Row {
         self.value.is_some() && self.expire_at.is_none_or(|expiry| expiry > at)
     }
 
+    /// A copy with its own memory. A decoded row is a slice, and keeps its whole block in memory.
+    pub(crate) fn copied(&self) -> Self {
+        let value = self.value.as_deref().map(Bytes::copy_from_slice);
+        Self { key: Bytes::copy_from_slice(&self.key), value, ..*self }
+    }
+
     pub(crate) fn encode(self, raw: &mut Vec<u8>) {
         let Row { key, commit_ts, value, expire_at } = self;
         let stored = StoredRow { key, commit_ts: commit_ts.raw(), value, expire_at: expire_at.map(Timestamp::raw) };

@@ -98,6 +98,11 @@ pub struct RowCount {
 }
 
 impl RowCount {
+    /// Counts one row.
+    pub fn add(&mut self, expire_at: Option<Timestamp>) {
+        self.merge(Self { rows: 1, expiring: u64::from(expire_at.is_some()), first_expiry: expire_at });
+    }
+
     pub fn merge(&mut self, other: Self) {
         self.rows += other.rows;
         self.expiring += other.expiring;

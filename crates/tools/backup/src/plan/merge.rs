@@ -4,8 +4,8 @@
 //! one block per backup is pending. If that exceeds the budget, the merge drops its highest keys and narrows its
 //! window, and the caller reads the rest in another pass.
 //!
-//! Most rows of a chain are in one backup, and arrive in ascending order. They stay in a list, and enter the map of
-//! pending rows only if a lower key arrives before they are taken.
+//! Most rows of a chain are in one backup, and arrive in ascending order. They stay in a list, as slices of their
+//! block. They are copied into the map of pending rows only if another block overlaps them.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub struct Merge {
     at: Timestamp,
     window: Interval,
     newest: BTreeMap<Bytes, Row>,
-    /// The rows that were added last, by ascending key. `newest` may have other versions of their keys.
+    /// Rows of the last block, by ascending key. `newest` may have other versions of their keys.
     ascending: Vec<Row>,
     bytes: usize,
     budget_bytes: usize,
@@ -39,7 +39,7 @@ impl Merge {
         &self.window
     }
 
-    pub fn add(&mut self, row: &Row) {
+    pub fn add(&mut self, mut row: Row) {
         if row.commit_ts > self.at || !self.window.contains(&row.key) {
             return;
         }
@@ -51,9 +51,9 @@ impl Merge {
             }
             self.move_to_map();
         }
-        // A slice would keep its whole block in memory.
-        let value = row.value.as_deref().filter(|_| row.is_live_at(self.at)).map(Bytes::copy_from_slice);
-        let row = Row { key: Bytes::copy_from_slice(&row.key), value, ..*row };
+        if !row.is_live_at(self.at) {
+            row.value = None;
+        }
         self.bytes += weight(&row);
         self.ascending.push(row);
         if self.bytes > self.budget_bytes {
@@ -64,6 +64,7 @@ impl Merge {
 
     fn move_to_map(&mut self) {
         for row in self.ascending.drain(..) {
+            let row = row.copied();
             let is_superseded = self.newest.get(&row.key).is_some_and(|known| known.commit_ts > row.commit_ts);
             let dropped = if is_superseded { Some(row) } else { self.newest.insert(row.key.clone(), row) };
             self.bytes -= dropped.as_ref().map_or(0, weight);
@@ -81,12 +82,14 @@ impl Merge {
     }
 
     /// Removes the rows below `end`, and returns them. Those that were deleted or had expired have no value.
+    /// A caller that keeps a row for long must copy it.
     pub fn take_below(&mut self, end: &End) -> Vec<Row> {
         let rest = end.as_key().map(|key| self.newest.split_off(key)).unwrap_or_default();
         let earlier = std::mem::replace(&mut self.newest, rest);
         let rest = self.ascending.split_off(self.ascending.partition_point(|row| end.is_above(&row.key)));
         let later = std::mem::replace(&mut self.ascending, rest);
         self.bytes -= earlier.values().chain(&later).map(weight).sum::<usize>();
+        self.move_to_map();
         if earlier.is_empty() { later } else { newest_of_both(earlier, later) }
     }
 }
@@ -119,7 +122,7 @@ mod tests {
         let mut merge = Merge::new(Interval::all(), Timestamp::MAX, 4_000);
         for key in (0..100).rev().chain(0..100) {
             let value = Some(vec![0; 1_000].into());
-            merge.add(&Row { key: vec![key].into(), commit_ts: Timestamp::ZERO, value, expire_at: None });
+            merge.add(Row { key: vec![key].into(), commit_ts: Timestamp::ZERO, value, expire_at: None });
             assert!(merge.newest.len() + merge.ascending.len() <= 3);
         }
         assert_eq!(merge.window().end(), &End::Key(vec![3].into()));
@@ -135,7 +138,7 @@ mod tests {
         for block in blocks {
             rows.extend(merge.take_below(&End::Key(vec![block[0].0].into())));
             for &(key, at) in block {
-                merge.add(&Row {
+                merge.add(Row {
                     key: vec![key].into(),
                     commit_ts: Timestamp::from_raw(at),
                     value: None,

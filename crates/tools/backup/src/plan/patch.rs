@@ -64,6 +64,12 @@ impl Tally {
         Self(counts.iter().map(|(outcome, count)| (*outcome, (*count, BTreeSet::new()))).collect())
     }
 
+    /// A tally of `count` keys with one outcome. Reads only the first few of `keys`.
+    pub(crate) fn of_keys<'a>(outcome: Outcome, count: u64, keys: impl Iterator<Item = &'a [u8]>) -> Self {
+        let examples: BTreeSet<Bytes> = keys.take(EXAMPLES).map(Bytes::copy_from_slice).collect();
+        Self(BTreeMap::from([(outcome, (count, examples))]))
+    }
+
     pub(crate) fn counts(&self) -> BTreeMap<Outcome, u64> {
         self.0.iter().map(|(outcome, (count, _))| (*outcome, *count)).collect()
     }

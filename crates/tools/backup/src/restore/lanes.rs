@@ -7,21 +7,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drover_client::Interval;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::budget::Budget;
+use super::files::FileWriter;
 use super::read::Rows;
 use super::source::Source;
-use super::write::{SharedSnapshot, Target, Writer, Written};
+use super::write::{SharedSnapshot, Target, Written};
 use crate::format::fact::Fact;
 use crate::patch::Patcher;
 use crate::plan::batch::Batcher;
+use crate::plan::file::FileCutter;
 use crate::plan::lanes::{Segment, at_once, segments};
 use crate::plan::patch::Rules;
 use crate::plan::pieces::Mode;
-use crate::{RestoreJob, Result, Row, Runner, Tally};
+use crate::{Ingester, RestoreJob, Result, Row, Runner, Tally};
 
 /// How often to record the progress and fetch the routes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -36,6 +39,12 @@ struct Transfer {
 
 type Lane = Vec<(Arc<Transfer>, Segment)>;
 
+/// How the rows of a segment are divided.
+enum Cutter {
+    Batches(Batcher),
+    Files(FileCutter),
+}
+
 impl Runner {
     /// Writes the rows of `sources`, and then counts them in the target.
     pub(crate) async fn write_rows(&self, job: &RestoreJob, sources: Vec<Source>) -> Result<Tally> {
@@ -48,8 +57,10 @@ impl Runner {
         let count = at_once(lanes.len(), lane_bytes, self.merge_bytes, self.parallel);
         let queue = Arc::new(Mutex::new(lanes.into_iter()));
         let budget = Budget::new(count);
-        let mut workers: JoinSet<_> =
-            (0..count).map(|_| work(Arc::clone(&queue), budget.clone(), self.parallel)).collect();
+        let ingester = Arc::new(Ingester::new(self.file_sizes.min_bytes));
+        let mut workers: JoinSet<_> = (0..count)
+            .map(|_| work(Arc::clone(&queue), Arc::clone(&ingester), budget.clone(), self.parallel))
+            .collect();
         let mut written = Vec::new();
         let mut due = Instant::now() + REPORT_INTERVAL;
         let mut reported = 0;
@@ -111,13 +122,14 @@ impl Runner {
 /// Runs one lane after another until none is left.
 async fn work(
     queue: Arc<Mutex<std::vec::IntoIter<Lane>>>,
+    ingester: Arc<Ingester>,
     budget: Budget,
     parallel: Option<usize>,
 ) -> Result<Vec<Written>> {
     let next = || queue.lock().next();
     let mut written = Vec::new();
     while let Some(lane) = next() {
-        let mut writer = Writer::new(budget.clone(), parallel);
+        let mut writer = FileWriter::new(Arc::clone(&ingester), budget.clone(), parallel);
         for (transfer, segment) in lane {
             transfer.copy(segment, &mut writer, &budget).await?;
         }
@@ -128,12 +140,27 @@ async fn work(
 }
 
 impl Transfer {
-    async fn copy(&self, segment: Segment, writer: &mut Writer, budget: &Budget) -> Result<()> {
+    fn file_bytes(&self, budget: &Budget) -> usize {
+        let Runner { file_sizes, bytes_per_second, .. } = &self.target.runner;
+        file_sizes.in_lane(budget.share(file_sizes.memory_bytes), *bytes_per_second)
+    }
+
+    fn cutter(&self, keys: Interval, budget: &Budget) -> Cutter {
+        let runner = &self.target.runner;
+        let file_bytes = self.file_bytes(budget);
+        let fills_a_file = self.source.extent.bytes.min(file_bytes as u64) >= runner.file_sizes.min_bytes as u64;
+        if fills_a_file && self.target.gets_all_rows() && !runner.is_serial {
+            return Cutter::Files(FileCutter::new(keys, file_bytes));
+        }
+        Cutter::Batches(Batcher::new(keys, self.route_starts.clone(), runner.batch_rows))
+    }
+
+    async fn copy(&self, segment: Segment, writer: &mut FileWriter, budget: &Budget) -> Result<()> {
         let Source { piece, parts, .. } = &self.source;
         let runner = &self.target.runner;
         let parts = parts.iter().filter(|part| part.entry.keys.overlaps(&segment.stored)).cloned().collect();
         let mut source = Rows::new(runner, budget, &segment.stored, self.job.at, parts);
-        let mut batcher = Batcher::new(segment.target, self.route_starts.clone(), runner.batch_rows);
+        let mut cutter = self.cutter(segment.target, budget);
         let mut fetched = Instant::now();
         while let Some(rows) = source.next().await? {
             for row in rows.into_iter().filter(|row| row.value.is_some() || piece.mode == Mode::Changes) {
@@ -146,15 +173,31 @@ impl Transfer {
                 let Some(key) = piece.mapping.user_key(&row.key).filter(|key| !key.is_empty()) else { continue };
                 let row = Row { key: self.job.target_key(key), ..row };
                 runner.fit.iter().try_for_each(|fit| fit.check(piece, &row))?;
-                if let Some(batch) = batcher.push(row) {
-                    writer.start(&self.target, batch).await?;
+                match &mut cutter {
+                    Cutter::Batches(batcher) => {
+                        if let Some(batch) = batcher.push(row.copied()) {
+                            writer.batches.start(&self.target, batch).await?;
+                        }
+                    }
+                    Cutter::Files(files) => {
+                        if let Some(file) = files.push(&row)? {
+                            writer.start(&self.target, file).await?;
+                            // The lane's share grows as other lanes end.
+                            files.full_bytes = self.file_bytes(budget);
+                        }
+                    }
                 }
             }
-            if fetched.elapsed() >= REPORT_INTERVAL {
+            if let Cutter::Batches(batcher) = &mut cutter
+                && fetched.elapsed() >= REPORT_INTERVAL
+            {
                 batcher.route_starts = runner.cluster.route_starts().await?;
                 fetched = Instant::now();
             }
         }
-        writer.start(&self.target, batcher.finish()).await
+        match cutter {
+            Cutter::Batches(batcher) => writer.batches.start(&self.target, batcher.finish()).await,
+            Cutter::Files(files) => writer.start(&self.target, files.finish()).await,
+        }
     }
 }

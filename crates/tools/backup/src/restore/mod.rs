@@ -7,6 +7,7 @@
 mod budget;
 mod check;
 mod claim;
+mod files;
 mod in_place;
 mod lanes;
 pub(crate) mod mirror;

@@ -71,7 +71,7 @@ impl<'a> Rows<'a> {
             return Ok(Some(rows));
         };
         let rows = pass.merge.take_below(&End::Key(block.keys.start().clone()));
-        read.await??.iter().for_each(|row| pass.merge.add(row));
+        read.await??.into_iter().for_each(|row| pass.merge.add(row));
         if window.contains(block.keys.start()) {
             self.runner.progress.update(|status| status.done += u64::from(block.bytes));
         }

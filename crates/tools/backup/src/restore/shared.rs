@@ -193,6 +193,7 @@ impl Runner {
         let count = at_once(SLICES_AT_ONCE, lane_bytes, self.merge_bytes, self.parallel);
         let mut runner = self.clone();
         runner.merge_bytes /= count;
+        runner.file_sizes.memory_bytes /= count;
         runner.parallel = self.parallel.map(|parallel| parallel / count);
         let mut writes = Vec::new();
         for index in worker.order(slices.len()) {

@@ -82,6 +82,16 @@ impl Writer {
     /// Starts the next batch when the limits allow it. Returns the error of an earlier batch.
     pub async fn start(&mut self, target: &Arc<Target>, batch: Batch) -> Result<()> {
         target.runner.pace(batch.bytes).await;
+        if target.gets_all_rows() {
+            let mut count = RowCount::default();
+            batch.rows.iter().for_each(|row| count.add(row.expire_at));
+            self.expect_rows(target, &batch.interval, count, 1);
+        }
+        self.send(target, batch).await
+    }
+
+    /// Like [`Writer::start`], for rows that the rate limit and the final count include already.
+    pub async fn send(&mut self, target: &Arc<Target>, batch: Batch) -> Result<()> {
         loop {
             let is_full = self.tasks.len() >= self.window.batches().min(self.budget.share(self.parallel))
                 || self.bytes + batch.bytes > self.budget.share(IN_FLIGHT_BYTES);
@@ -92,9 +102,6 @@ impl Writer {
             self.bytes -= bytes;
             self.written.tally.merge(tally);
         }
-        if target.patcher.is_none() && !target.runner.is_dry_run && target.mode != Mode::Changes {
-            self.expect_rows(target, &batch);
-        }
         self.bytes += batch.bytes;
         let target = Arc::clone(target);
         let began = Instant::now();
@@ -102,28 +109,28 @@ impl Writer {
         Ok(())
     }
 
-    /// Adds a batch to the rows that the final count must find.
-    fn expect_rows(&mut self, target: &Arc<Target>, batch: &Batch) {
+    /// Adds to the rows that the final count must find. They have the size of this many `batches`.
+    pub fn expect_rows(&mut self, target: &Arc<Target>, interval: &Interval, count: RowCount, batches: usize) {
         let continues = |last: &mut Expected| {
             Arc::ptr_eq(&last.target, target)
-                && last.interval.end().as_key() == Some(batch.interval.start())
-                && last.batches < BATCHES_PER_COUNT
+                && last.interval.end().as_key() == Some(interval.start())
+                && last.batches + batches <= BATCHES_PER_COUNT
         };
         let mut expected = self.written.expected.pop_if(continues).unwrap_or_else(|| Expected {
             target: Arc::clone(target),
-            interval: batch.interval.clone(),
+            interval: interval.clone(),
             batches: 0,
             count: RowCount::default(),
         });
-        expected.interval = expected.interval.hull(&batch.interval);
-        expected.batches += 1;
-        let expiries = batch.rows.iter().filter_map(|row| row.expire_at);
-        expected.count.merge(RowCount {
-            rows: batch.rows.len() as u64,
-            expiring: expiries.clone().count() as u64,
-            first_expiry: expiries.min(),
-        });
+        expected.interval = expected.interval.hull(interval);
+        expected.batches += batches;
+        expected.count.merge(count);
         self.written.expected.push(expected);
+    }
+
+    /// Adds rows that were written as table files to the lane's result.
+    pub fn add_tally(&mut self, tally: Tally) {
+        self.written.tally.merge(tally);
     }
 
     /// Waits for all batches.
@@ -164,7 +171,13 @@ impl Written {
 }
 
 impl Target {
-    async fn snapshot(&self, fresh: bool) -> Result<Timestamp> {
+    /// Whether it ends up with exactly the rows that it is given. Only then can they be counted, or sent as files.
+    pub fn gets_all_rows(&self) -> bool {
+        self.patcher.is_none() && !self.runner.is_dry_run && self.mode != Mode::Changes
+    }
+
+    /// A snapshot after which the catalog has shown the job as unfinished.
+    pub async fn snapshot(&self, fresh: bool) -> Result<Timestamp> {
         let mut cached = self.snapshot.lock().await;
         if let Some((snapshot, _)) = cached.filter(|(_, checked)| !fresh && checked.elapsed() < SNAPSHOT_AGE) {
             return Ok(snapshot);

@@ -6,6 +6,7 @@ mod claims;
 mod create;
 mod damage;
 mod encryption;
+mod files;
 mod in_place;
 mod keyspaces;
 mod lanes;

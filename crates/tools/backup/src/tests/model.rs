@@ -3,7 +3,7 @@
 //! A keyspace stores its keys under its prefix, or else under `~ID/`. `default` hides those that it does not forward.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -11,7 +11,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use drover_catalog::Version;
-use drover_client::{ClusterHistory, ClusterId, Error, GroupId, Interval, Reason, Timestamp};
+use drover_client::{
+    ClusterHistory, ClusterId, Declined, Error, GroupId, IngestOutcome, IngestPart, Interval, Reason, SortedRows,
+    Timestamp,
+};
 use drover_types::revert_marker::{Form, RevertMarker};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -20,7 +23,7 @@ use super::steps::Steps;
 use crate::format::block::between;
 use crate::format::served::Revisions;
 use crate::plan::spans::MIN_SAMPLE_ROWS;
-use crate::{Cluster, Holds, Keyspace, Keyspaces, Read, Row, ServedChange, Settings};
+use crate::{Cluster, FileSink, Holds, Keyspace, Keyspaces, Read, Row, ServedChange, Settings};
 
 pub const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 /// Only forwarded keys are longer.
@@ -55,6 +58,12 @@ pub struct Data {
     pub route_starts: Option<Vec<Bytes>>,
     /// The first key of each insert that has begun.
     pub inserts: Vec<Bytes>,
+    /// How many files have been sent.
+    pub files: usize,
+    /// The keys that files have written.
+    pub ingested: Vec<Bytes>,
+    /// The next parts of files get these outcomes, and are not written.
+    pub failed_parts: VecDeque<IngestOutcome>,
     /// How many samples backups have read.
     pub samples: usize,
     /// Inserts wait while a test holds this for writing.
@@ -199,10 +208,58 @@ impl Model {
         Err(Error::unknown(Reason::TimeoutIndefinite, "lost"))
     }
 
+    /// Ingests the rows of one route.
+    fn ingest(&self, rows: &SortedRows, snapshot: Timestamp) -> IngestOutcome {
+        let mut data = self.data();
+        if let Some(outcome) = data.failed_parts.pop_front() {
+            return outcome;
+        }
+        let keys = rows.interval().unwrap();
+        let was_live = data.scan(&self.prefix, snapshot).iter().any(|row| keys.contains(&row.key));
+        if was_live || data.versions(&self.prefix).any(|row| row.commit_ts > snapshot && keys.contains(&row.key)) {
+            return IngestOutcome::Declined(Declined::Occupied);
+        }
+        let commit_ts = data.tick();
+        for row in rows.iter().filter(|row| row.expire_at.is_none_or(|at| at > commit_ts)) {
+            let key = Bytes::copy_from_slice(row.key);
+            let value = Some(Bytes::copy_from_slice(row.value));
+            data.ingested.push(key.clone());
+            let row = self.stored(Row { key, commit_ts, value, expire_at: row.expire_at });
+            data.versions.insert((row.key.clone(), Reverse(commit_ts)), row);
+        }
+        self.steps.commits.fetch_add(1, SeqCst);
+        let Some(left) = data.lost_responses.checked_sub(1) else { return IngestOutcome::Ingested { commit_ts } };
+        data.lost_responses = left;
+        IngestOutcome::Failed(Error::unknown(Reason::TimeoutIndefinite, "lost"))
+    }
+
     pub fn delete_all(&self) {
         for row in self.rows() {
             self.data().commit(self.stored(Row { value: None, ..row }));
         }
+    }
+}
+
+#[async_trait]
+impl FileSink for Model {
+    async fn has_live_key(&self, keys: &Interval, at: Option<Timestamp>) -> Result<bool, Error> {
+        let at = at.expect("a restore names its snapshot");
+        self.call(|data| data.scan(&self.prefix, at).iter().any(|row| keys.contains(&row.key))).await
+    }
+
+    async fn send_file(&self, mut rows: SortedRows, snapshot: Option<Timestamp>) -> Vec<IngestPart> {
+        let snapshot = snapshot.expect("a restore names its snapshot");
+        let starts = self.route_starts().await.unwrap();
+        self.data().files += 1;
+        let mut parts = Vec::new();
+        while let Some(keys) = rows.interval() {
+            let end = starts.iter().find(|start| *start > keys.start());
+            let part = rows.take_while(|row| end.is_none_or(|end| row.key < &end[..]));
+            self.steps.step().await;
+            let outcome = self.ingest(&part, snapshot);
+            parts.push(IngestPart { rows: part, outcome });
+        }
+        parts
     }
 }
 
@@ -315,6 +372,10 @@ impl Cluster for Model {
         let gate = Arc::clone(&self.data().commit_gate);
         drop(gate.read().await);
         self.transact(snapshot, rows, vec![between(&rows[0].key, &rows[rows.len() - 1].key)]).await
+    }
+
+    fn file_sink(&self) -> &dyn FileSink {
+        self
     }
 
     async fn replace(&self, snapshot: Timestamp, rows: &[Row]) -> Result<(), Error> {
