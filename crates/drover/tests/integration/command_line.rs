@@ -281,13 +281,13 @@ fn other_interrupted_changes_print_advice() {
 fn a_large_file_is_written_in_key_order_and_an_interrupted_load_says_how_far_it_got() {
     let temp = tempfile::tempdir().unwrap();
     let path = temp.path().join("rows.tsv");
-    // These rows fill the first sorted batch.
-    let mut rows: Vec<String> = (0..16).map(|row| format!("k{row:02}\t{}\n", "v".repeat(1 << 20))).collect();
+    // These rows fill the first table file, which this server does not ingest.
+    let mut rows: Vec<String> = (0..32).map(|row| format!("k{row:02}\t{}\n", "v".repeat(1 << 20))).collect();
     rows.insert(8, format!("{SILENT}\tv\n"));
     std::fs::write(&path, rows.concat()).unwrap();
     let (_, lost) = signalled(&["load", path.to_str().unwrap(), "--timeout", "60s"], b"", Signal::INT);
-    let report = "16 rows were written before the load stopped; run it again (the load is complete before line 9; the \
-                  keys up to k15 are complete; 1 more rows may have been written)";
+    let report = "32 rows were written before the load stopped; run it again (the load is complete before line 9; the \
+                  keys up to k31 are complete; 1 more rows may have been written)";
     assert!(code(&lost) == 3 && err(&lost).contains(report), "{}", err(&lost));
 }
 

@@ -56,7 +56,7 @@ pub fn chunks<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> impl Iterator<Ite
 
 /// Cuts `items` into batches within the given limits. An item of more than `max_bytes` is alone.
 pub fn chunks_within<T>(
-    items: Vec<T>,
+    items: impl IntoIterator<Item = T>,
     max_items: usize,
     max_bytes: usize,
     size: impl Fn(&T) -> usize,

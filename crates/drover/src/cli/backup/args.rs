@@ -57,7 +57,8 @@ pub struct RepositoryArgs {
 
 #[derive(Debug, Args)]
 pub struct SpeedArgs {
-    /// Ranges to back up [default: one per core, 4 to 16], or transactions to restore [default: up to 16 per group], at once
+    /// Ranges to back up [default: one per core, 4 to 16], or transactions to restore [default: up to 16 per group], at once;
+    /// with 1, a restore sends no table files
     #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
     pub parallel: Option<u16>,
     /// Maximum uncompressed bytes per second, such as 20MiB; 0 for no limit

@@ -63,7 +63,7 @@ pub struct Args {
     /// Maximum size of one row's text [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     max_row_bytes: Option<ByteSize>,
-    /// Maximum number of concurrent writes; 1 writes single rows in file order
+    /// Maximum number of concurrent writes; 1 writes single rows in file order, and no table files
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) parallel: u16,
     /// Compare the file with the cluster instead of writing. Keeps the file's keys in memory

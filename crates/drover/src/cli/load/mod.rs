@@ -3,6 +3,7 @@
 //! All three modes read rows from `source`, which parses them with [`drover_records`]. A dry run contacts no node.
 //!
 //! To write them, `order` checks the input and sorts a large file, `queue` reads ahead in a thread, and `write` sends the rows.
+//! Sorted rows travel as a `file`, which the cluster ingests if their range is empty.
 //!
 //! # Invariants
 //!
@@ -14,6 +15,7 @@
 
 mod args;
 mod batch;
+mod file;
 mod order;
 mod progress;
 mod queue;

@@ -3,11 +3,12 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use drover_records::{Row, SortedBatch, SortedRows};
+use drover_records::{Row, SortedRows};
 use indicatif::ProgressBar;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 
+use super::file::File;
 use super::order::Input;
 use super::source::{Counts, Source};
 use crate::cli::progress;
@@ -15,13 +16,11 @@ use crate::cli::progress;
 /// The size of a round, and so the capacity of a [`RowQueue`]. A larger row fills a round alone.
 pub const ROUND_BYTES: usize = 4 << 20;
 pub const ROUND_ROWS: usize = 8_192;
-/// The memory of a sorted batch. One is being written, one waits, and one is being read.
-const SORTED_BATCH_BYTES: usize = 16 << 20;
 
 pub enum Queue {
     Rows(RowQueue),
-    /// The writer advances the bar.
-    Sorted(mpsc::Receiver<SortedBatch>, ProgressBar),
+    /// One file waits while the next is read. The writer advances the bar.
+    Sorted(mpsc::Receiver<File>, ProgressBar),
 }
 
 /// An input that is being read.
@@ -55,17 +54,17 @@ impl Reading {
     }
 
     fn in_key_order(mut rows: SortedRows, counts: Counts) -> Self {
-        let (sender, batches) = mpsc::channel(1);
+        let (sender, files) = mpsc::channel(1);
         let bar = progress::bar(counts.written(), "{bar:30} {pos}/{len} rows eta {eta}");
         let thread = spawn_blocking(move || -> anyhow::Result<Counts> {
-            while let Some(batch) = rows.next_batch(SORTED_BATCH_BYTES)? {
-                if sender.blocking_send(batch).is_err() {
+            while let Some(file) = File::read(&mut rows)? {
+                if sender.blocking_send(file).is_err() {
                     break;
                 }
             }
             Ok(counts)
         });
-        Self { queue: Queue::Sorted(batches, bar.clone()), thread, bar }
+        Self { queue: Queue::Sorted(files, bar.clone()), thread, bar }
     }
 }
 

@@ -2,24 +2,32 @@
 //!
 //! A round writes rows with distinct keys as concurrent transactions. The next round starts only after all have committed,
 //! so the last row of a key wins and all earlier rounds are known to be written. In file order, a round takes all rows that
-//! are waiting. In key order, it takes a part of a sorted batch.
+//! are waiting.
+//!
+//! In key order, several table files are offered at once, and rounds write only the rows that were not ingested. A file
+//! enters only an empty range, so it replaces no lock.
 //!
 //! A transaction first reads its keys, and leaves out those that hold a lock. A lock that is acquired after that read
 //! makes the commit conflict.
 
 use std::cell::{Cell, RefCell};
+use std::future::ready;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drover_backup::{WriteWindow, is_lock};
-use drover_client::{Client, Error, Reason, Route, Timestamp, Transaction, TransactionOptions};
-use drover_records::{Put, SortedBatch, chunks_within, last_rows};
+use drover_backup::{Ingester, WriteWindow, is_lock};
+use drover_client::{
+    Client, Error, IngestOutcome, IngestPart, Reason, Route, SortedRows, Timestamp, Transaction, TransactionOptions,
+};
+use drover_records::{Put, chunks_within, last_rows};
+use futures::future::join;
 use futures::{StreamExt, stream};
 use indicatif::ProgressBar;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use super::batch::plan;
+use super::file::{File, Origin, input_rows, unpack};
 use super::order::Input;
 use super::progress::Progress;
 use super::queue::{Queue, ROUND_BYTES, ROUND_ROWS, Reading, RowQueue};
@@ -40,6 +48,8 @@ pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notat
         client,
         parallel,
         notation,
+        ingester: Ingester::default(),
+        turn: Mutex::new(()),
         window: RefCell::new(WriteWindow::new(parallel)),
         routes: RefCell::default(),
         routes_due: Cell::new(Instant::now()),
@@ -83,6 +93,9 @@ struct Writer<'a> {
     client: &'a Client,
     parallel: usize,
     notation: Notation,
+    ingester: Ingester,
+    /// Only one file at a time runs rounds, because each round fills the window.
+    turn: Mutex<()>,
     window: RefCell<WriteWindow>,
     routes: RefCell<Vec<Route>>,
     routes_due: Cell<Instant>,
@@ -91,6 +104,22 @@ struct Writer<'a> {
     stopping: Cell<bool>,
     /// False once a read has been denied. The node logs each denial, so no further read is sent.
     may_read: Cell<bool>,
+}
+
+/// A part of a file that needs transactions.
+struct Remaining<'a> {
+    rows: SortedRows,
+    origins: &'a [Origin],
+    /// Set if the rows may have been ingested.
+    unknown: Option<Error>,
+}
+
+/// What happened to the rows of a round before it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Earlier {
+    Unwritten,
+    /// They count as unknown already, and only a commit ends that.
+    MaybeIngested,
 }
 
 impl Writer<'_> {
@@ -108,7 +137,7 @@ impl Writer<'_> {
     async fn write(&self, queue: Queue) {
         match queue {
             Queue::Rows(rows) => self.write_in_file_order(rows).await,
-            Queue::Sorted(batches, bar) => self.write_in_key_order(batches, &bar).await,
+            Queue::Sorted(files, bar) => self.write_in_key_order(files, &bar).await,
         }
     }
 
@@ -116,7 +145,7 @@ impl Writer<'_> {
         let limit = if self.parallel == 1 { 1 } else { ROUND_ROWS };
         while let Some(rows) = queue.take(limit).await {
             self.progress.borrow_mut().complete_before_line = Some(rows[0].line);
-            self.write_round(last_rows(rows)).await;
+            self.write_round(last_rows(rows), Earlier::Unwritten).await;
             if self.stopping.get() {
                 return;
             }
@@ -124,32 +153,79 @@ impl Writer<'_> {
         }
     }
 
-    async fn write_in_key_order(&self, mut batches: mpsc::Receiver<SortedBatch>, bar: &ProgressBar) {
-        while let Some(SortedBatch { puts, complete_before_line }) = batches.recv().await {
-            let last_key = puts.last().map(|put| self.notation.abbreviate(&put.key));
-            self.write_sorted_batch(puts).await;
-            if self.stopping.get() {
-                return;
+    async fn write_in_key_order(&self, mut files: mpsc::Receiver<File>, bar: &ProgressBar) {
+        let files = stream::poll_fn(|context| files.poll_recv(context)).take_while(|_| ready(!self.stopping.get()));
+        let writes = files.map(|file| async move {
+            let last_key = file.rows.last_key().map(|key| self.notation.abbreviate(key));
+            let complete_before_line = file.complete_before_line;
+            self.write_file(file).await;
+            (last_key, complete_before_line)
+        });
+        let mut written = pin!(writes.buffered(Ingester::FILES_AT_ONCE.min(self.parallel)));
+        // After a failure, the files in flight are still awaited, so that the report counts their rows.
+        while let Some((last_key, complete_before_line)) = written.next().await {
+            if !self.stopping.get() {
+                let mut progress = self.progress.borrow_mut();
+                progress.complete_before_line = complete_before_line;
+                progress.complete_up_to_key = last_key;
+                bar.set_position(progress.written + progress.locked);
+            }
+        }
+    }
+
+    /// Afterwards `progress` accounts for all rows of the file, unless `stopping` is set.
+    async fn write_file(&self, file: File) {
+        let File { rows, origins, has_expiries, .. } = file;
+        // Asking for the turn before the offer has ended keeps the turns in key order.
+        let (_turn, remaining) = join(self.turn.lock(), self.offer(rows, &origins, has_expiries)).await;
+        for Remaining { rows, origins, unknown } in remaining {
+            let earlier = if unknown.is_some() { Earlier::MaybeIngested } else { Earlier::Unwritten };
+            for round in chunks_within(unpack(rows, origins), ROUND_ROWS, ROUND_BYTES, Put::bytes) {
+                if self.stopping.get() {
+                    break;
+                }
+                self.write_round(round, earlier).await;
             }
             let mut progress = self.progress.borrow_mut();
-            progress.complete_before_line = complete_before_line;
-            progress.complete_up_to_key = last_key;
-            bar.set_position(progress.written + progress.locked);
-        }
-    }
-
-    /// Writes rows whose keys ascend, and lie above those of all earlier batches. Afterwards `progress` accounts for all
-    /// of them, unless `stopping` is set.
-    async fn write_sorted_batch(&self, puts: Vec<Put>) {
-        for round in chunks_within(puts, ROUND_ROWS, ROUND_BYTES, Put::bytes) {
-            if self.stopping.get() {
-                return;
+            if self.stopping.get() && progress.unknown > 0 {
+                progress.failures.extend(origins.iter().map(|origin| origin.line).min().zip(unknown));
             }
-            self.write_round(round).await;
         }
     }
 
-    async fn write_round(&self, puts: Vec<Put>) {
+    /// Offers rows as a table file, counts those that are ingested, and returns the others.
+    async fn offer<'o>(&self, rows: SortedRows, mut origins: &'o [Origin], has_expiries: bool) -> Vec<Remaining<'o>> {
+        let keys = rows.interval().expect("a file has rows");
+        self.progress.borrow_mut().unknown += input_rows(origins);
+        let parts = self.ingester.offer(self.client, &keys, rows, None).await;
+        let mut progress = self.progress.borrow_mut();
+        let mut remaining = Vec::new();
+        for IngestPart { rows, outcome } in parts {
+            let (own, later) = origins.split_at(rows.len());
+            origins = later;
+            let count = input_rows(own);
+            match outcome {
+                IngestOutcome::Ingested { commit_ts } => {
+                    progress.unknown -= count;
+                    progress.written += count;
+                    if has_expiries {
+                        let expiries = rows.iter().filter_map(|row| row.expire_at);
+                        progress.expired += expiries.filter(|at| *at <= commit_ts).count() as u64;
+                    }
+                }
+                IngestOutcome::Failed(error) if error.is_unknown() => {
+                    remaining.push(Remaining { rows, origins: own, unknown: Some(error) });
+                }
+                IngestOutcome::Failed(_) | IngestOutcome::Declined(_) => {
+                    progress.unknown -= count;
+                    remaining.push(Remaining { rows, origins: own, unknown: None });
+                }
+            }
+        }
+        remaining
+    }
+
+    async fn write_round(&self, puts: Vec<Put>, earlier: Earlier) {
         if puts.len() > 1 && self.routes_due.get() <= Instant::now() {
             // Stale routes only cost a two-phase commit, and the writes report an unavailable cluster.
             if let Ok(map) = self.client.with_deadline(ROUTES_INTERVAL).routes().await {
@@ -158,29 +234,31 @@ impl Writer<'_> {
             self.routes_due.set(Instant::now() + ROUTES_INTERVAL);
         }
         let batches = plan(puts, &self.routes.borrow());
-        let mut refused = self.send_all(batches).await;
+        let mut refused = self.send_all(batches, earlier).await;
         refused.sort_by_key(|put| put.line);
-        self.send_all(refused.into_iter().map(|put| vec![put]).collect()).await;
+        self.send_all(refused.into_iter().map(|put| vec![put]).collect(), earlier).await;
     }
 
-    async fn send_all(&self, batches: Vec<Vec<Put>>) -> Vec<Put> {
+    async fn send_all(&self, batches: Vec<Vec<Put>>, earlier: Earlier) -> Vec<Put> {
         let in_flight = self.window.borrow().batches();
-        stream::iter(batches).map(|batch| self.send(batch)).buffer_unordered(in_flight).concat().await
+        stream::iter(batches).map(|batch| self.send(batch, earlier)).buffer_unordered(in_flight).concat().await
     }
 
     /// Writes a batch. Returns its rows if the cluster refuses them together: a single row is retried after a conflict,
     /// is within the transaction limits, and its error identifies the line.
-    async fn send(&self, batch: Vec<Put>) -> Vec<Put> {
+    async fn send(&self, batch: Vec<Put>, earlier: Earlier) -> Vec<Put> {
         if self.stopping.get() {
             return Vec::new();
         }
         let rows: u64 = batch.iter().map(|put| put.rows).sum();
-        self.progress.borrow_mut().unknown += rows;
+        if earlier == Earlier::Unwritten {
+            self.progress.borrow_mut().unknown += rows;
+        }
         let began = Instant::now();
         let result = self.commit(&batch).await;
         self.window.borrow_mut().observe(began.elapsed());
         let mut progress = self.progress.borrow_mut();
-        if !result.as_ref().is_err_and(Error::is_unknown) {
+        if !result.as_ref().is_err_and(|error| error.is_unknown() || earlier == Earlier::MaybeIngested) {
             progress.unknown -= rows;
         }
         match result {
