@@ -7,6 +7,7 @@ mod encrypted;
 mod feeds;
 mod follower;
 mod history;
+mod ingested;
 mod keyspace_ids;
 mod keyspaces;
 mod limits;
