@@ -7,7 +7,7 @@
 //! `DISK_SWEEP_CLUSTERS` sets how many clusters run side by side.
 
 use std::panic::AssertUnwindSafe;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use drover_client::{Client, GroupId, Interval, JobId, JobPhase, NodeId, ScanQuery};
@@ -163,6 +163,24 @@ async fn run_all(cases: Vec<Case>, seed: u64) -> Vec<String> {
     failed
 }
 
+/// A table with a flipped bit. Its path does not identify it, because a rebuilt replica may get a sound file of that name.
+struct DamagedTable {
+    path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+impl DamagedTable {
+    /// Returns `None` if a compaction has removed the file at once.
+    fn flip(path: PathBuf) -> Option<Self> {
+        flip(&path, 50);
+        std::fs::read(&path).ok().map(|bytes| Self { path, bytes })
+    }
+
+    fn exists(&self) -> bool {
+        std::fs::read(&self.path).is_ok_and(|bytes| bytes == self.bytes)
+    }
+}
+
 struct World {
     cluster: Cluster,
     client: Client,
@@ -256,7 +274,7 @@ impl World {
             () = load, if phase != Phase::Verification => unreachable!("the load has no end"),
         };
         // The node may have to find the damage again.
-        let is_gone = async || damaged.as_ref().filter(|path| path.exists()).map_or(Ok(()), |_| Err("it is in use"));
+        let is_gone = async || damaged.as_ref().filter(|file| file.exists()).map_or(Ok(()), |_| Err("it is in use"));
         wait_until("the damaged table to go", 2 * TIMEOUT, is_gone).await.unwrap();
         self.check(job).await;
         if phase != Phase::Healing {
@@ -301,7 +319,7 @@ impl World {
     }
 
     /// Makes the node rewrite its log, replace a replica, or give up all of them. Returns any table that it has damaged.
-    async fn begin_healing(&self, node: &Node, variant: u8) -> Option<PathBuf> {
+    async fn begin_healing(&self, node: &Node, variant: u8) -> Option<DamagedTable> {
         let since = node.log().len();
         let finding = match variant {
             0 => "the Raft log is damaged",
@@ -314,21 +332,23 @@ impl World {
             }
         };
         let group = self.shuttle().direction().await.unwrap().0;
-        let mut flipped = None;
+        let mut log_file: Option<PathBuf> = None;
+        let mut damaged: Option<DamagedTable> = None;
         eventually(finding, async || {
             let is_found = node.log()[since..].contains(finding);
             // A purge or a compaction may remove the file before anything has read the damage.
-            if !is_found && flipped.as_ref().is_none_or(|path: &PathBuf| !path.exists()) {
-                match variant {
-                    0 => flipped = Some(log::flip(node)),
-                    1 => flip(flipped.insert(table(node, group)), 50),
-                    _ => {}
+            match variant {
+                _ if is_found => {}
+                0 if !log_file.as_deref().is_some_and(Path::exists) => log_file = Some(log::flip(node)),
+                1 if !damaged.as_ref().is_some_and(DamagedTable::exists) => {
+                    damaged = DamagedTable::flip(table(node, group));
                 }
+                _ => {}
             }
             is_found.then_some(()).ok_or("not yet")
         })
         .await;
-        flipped.filter(|_| variant == 1)
+        damaged
     }
 
     async fn check(&self, job: Option<JobId>) {
