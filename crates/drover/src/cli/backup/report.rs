@@ -110,6 +110,11 @@ fn backup_table(global: &Global, catalog: &Catalog, backups: &[&Backup], output:
     output.lines(damage.collect::<BTreeSet<_>>())
 }
 
+/// A restore records its progress only at intervals, so the target may have more rows than `recorded`.
+fn rows_so_far(recorded: u64) -> String {
+    if recorded == 0 { "unknown".to_owned() } else { format!("at least {recorded}") }
+}
+
 /// Shows a retired backup only while another job needs its files.
 pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Result<()> {
     let needed = catalog.needed(&catalog.retired());
@@ -135,7 +140,7 @@ pub fn list(global: &Global, catalog: &Catalog, output: &mut Output) -> io::Resu
     let row = |Restore { job, rows, .. }: &Restore| {
         let cluster = job.cluster.chars().take(8).collect();
         let target = keys_text(global, job.to_keyspace.as_deref(), shown(&job.target, job.hides_range()));
-        vec![job.id.to_string(), job.backup.to_string(), time_of(job.at), rows.to_string(), cluster, target]
+        vec![job.id.to_string(), job.backup.to_string(), time_of(job.at), rows_so_far(*rows), cluster, target]
     };
     let restores: Vec<_> = catalog.open_restores().map(row).collect();
     if !restores.is_empty() {
@@ -307,4 +312,14 @@ pub fn pruned(global: &Global, pruned: &Pruned, dry_run: bool, output: &mut Outp
         output.line(&format!("the files of {} retired backup(s) stay, for {users}", kept.len()))?;
     }
     output.line(&format!("{delete} the files of {} backup(s), {}", deleted.len(), ByteSize(*bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rows_of_an_unfinished_restore_are_a_lower_bound_or_unknown() {
+        assert_eq!([0, 7].map(rows_so_far), ["unknown", "at least 7"]);
+    }
 }

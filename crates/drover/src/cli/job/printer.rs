@@ -7,7 +7,9 @@ use drover_client::{Client, MovePlan, SplitJob, SplitJobProgress, SplitJobStatus
 use serde_json::{Value, json};
 
 use super::json;
-use super::text::{details, excess_line, headline, is_paused, pause_line, phase_name, rate, remark, seconds};
+use super::text::{
+    details, excess_line, headline, is_past_cutover, is_paused, pause_line, phase_name, rate_limit, remark, seconds,
+};
 use crate::cli::compat::format_time;
 use crate::cli::route::RouteKeys;
 use crate::cli::{Global, Output};
@@ -65,8 +67,8 @@ impl Printer {
         let end = self.keys.format_end(job.end.as_deref());
         output.line(&format!("range [{start}, {end}) of route {}", job.from_route))?;
         let pause = job.max_pause_ms;
-        let limit = rate(job.max_bytes_per_second);
-        output.line(&format!("maximum write pause {pause} ms, copied at {limit}"))?;
+        let limit = rate_limit(job.max_bytes_per_second);
+        output.line(&format!("maximum write pause {pause} ms, {limit}"))?;
         let began = format_time(job.created_unix_ms);
         let changed = format_time(job.changed_unix_ms);
         let took = Duration::from_millis(job.changed_unix_ms.saturating_sub(job.created_unix_ms));
@@ -96,17 +98,18 @@ impl Printer {
             output.line("linked the range's files, so only the writes during the move are copied")?;
         }
         match (&status.progress, &job.copied) {
-            (Some(progress), _) => {
+            (Some(progress), _) if !is_past_cutover(status) => {
                 let copied = ByteSize(progress.bytes_copied);
                 let total = ByteSize(progress.bytes_total);
                 output.line(&format!("copied {copied} of {total}"))?;
-                output.line(&details(progress).join(", "))
             }
-            (None, Some(copied)) => {
-                output.line(&format!("copied {} in {}", ByteSize(copied.bytes), seconds(copied.ms)))
+            (_, Some(copied)) => {
+                output.line(&format!("copied {} in {}", ByteSize(copied.bytes), seconds(copied.ms)))?;
             }
-            (None, None) => Ok(()),
+            (_, None) => {}
         }
+        let details = details(status);
+        if details.is_empty() { Ok(()) } else { output.line(&details.join(", ")) }
     }
 
     /// Prints the result of a dry run.

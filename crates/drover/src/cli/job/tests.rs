@@ -92,11 +92,32 @@ fn copy_time_is_shown_when_there_is_no_live_progress() {
     let done = SplitJob { phase: JobPhase::Done.into(), copied, ..job() };
     let text = printed(|output| TEXT.job(output, done.clone()));
     assert!(text.ends_with("\ncopied 1.0 GiB in 41s\n"), "{text}");
-    let live = SplitJobStatus { job: Some(done.clone()), progress: Some(progress()) };
+    let live = SplitJobStatus {
+        job: Some(SplitJob { phase: JobPhase::Backfill.into(), ..done.clone() }),
+        progress: Some(progress()),
+    };
     let text = printed(|output| TEXT.status(output, &live));
-    assert_eq!(text.matches("copied ").count(), 2, "the rate limit and the progress: {text}");
+    assert!(text.contains("\ncopied 10.0 MiB of 40.0 MiB\n") && !text.contains("1.0 GiB"), "{text}");
     let json: Value = serde_json::from_str(&printed(|output| JSON.job(output, done))).unwrap();
     assert_eq!(json["copied"], json!({ "bytes": 1 << 30, "ms": 40_200 }));
+}
+
+#[test]
+fn a_job_past_its_cutover_shows_no_remaining_copy() {
+    let cleanup = SplitJob { phase: JobPhase::Cleanup.into(), ..job() };
+    let last = SplitJobProgress { write_pause_ms: Some(171), waits_for: String::new(), ..progress() };
+    let status = SplitJobStatus { job: Some(cleanup), progress: Some(last) };
+    assert_eq!(line(&status), "job 7 from group 2 to group 3: cleanup, writes were held for 171 ms");
+    let text = printed(|output| TEXT.status(output, &status));
+    assert!(text.ends_with("fences 0\nwrites were held for 171 ms\n"), "{text}");
+}
+
+#[test]
+fn the_maximum_rate_is_shown_as_a_limit() {
+    for (max_bytes_per_second, expect) in [(0, "no rate limit"), (50 << 20, "rate limit 50.0 MiB/s")] {
+        let text = printed(|output| TEXT.job(output, SplitJob { max_bytes_per_second, ..job() }));
+        assert!(text.contains(&format!("\nmaximum write pause 100 ms, {expect}\n")), "{text}");
+    }
 }
 
 #[test]

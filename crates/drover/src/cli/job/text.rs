@@ -29,8 +29,13 @@ pub fn headline(job: &SplitJob) -> String {
     format!("job {} from group {source} to group {target}: {phase}{linked}{paused}{failure}", job.job_id)
 }
 
-/// Describes a job's progress.
-pub fn details(progress: &SplitJobProgress) -> Vec<String> {
+/// Whether the target serves the range already. The job's last figures about its copy then no longer apply.
+pub fn is_past_cutover(status: &SplitJobStatus) -> bool {
+    status.job.as_ref().is_some_and(|job| matches!(job.phase(), JobPhase::Cleanup | JobPhase::Done))
+}
+
+/// Describes what remains of a copy.
+fn copy_details(progress: &SplitJobProgress) -> Vec<String> {
     let mut parts = Vec::new();
     // All three are zero before the copy starts. An empty range has only a projected pause.
     if progress.bytes_total != 0 || progress.bytes_copied != 0 || progress.projected_pause_ms != 0 {
@@ -43,6 +48,13 @@ pub fn details(progress: &SplitJobProgress) -> Vec<String> {
         parts.push(format!("projected pause {} ms", progress.projected_pause_ms));
     }
     parts.extend(progress.eta_ms.map(|ms| format!("ETA {}", seconds(ms))));
+    parts
+}
+
+/// Describes a job's progress.
+pub fn details(status: &SplitJobStatus) -> Vec<String> {
+    let Some(progress) = &status.progress else { return Vec::new() };
+    let mut parts = if is_past_cutover(status) { Vec::new() } else { copy_details(progress) };
     parts.extend(progress.write_pause_ms.map(|ms| format!("writes were held for {ms} ms")));
     parts.extend(progress.read_pause_ms.map(|ms| format!("reads were held for {ms} ms")));
     if !progress.waits_for.is_empty() {
@@ -72,9 +84,9 @@ pub fn remark(status: &SplitJobStatus) -> String {
 pub fn line(status: &SplitJobStatus) -> String {
     let head = status.job.as_ref().map(headline).unwrap_or_default();
     let Some(progress) = &status.progress else { return head };
-    let copied = (progress.bytes_total != 0 || progress.bytes_copied != 0)
+    let copied = (!is_past_cutover(status) && (progress.bytes_total != 0 || progress.bytes_copied != 0))
         .then(|| format!("{} of {}", ByteSize(progress.bytes_copied), ByteSize(progress.bytes_total)));
-    [head].into_iter().chain(copied).chain(details(progress)).collect::<Vec<_>>().join(", ")
+    [head].into_iter().chain(copied).chain(details(status)).collect::<Vec<_>>().join(", ")
 }
 
 /// Describes how long one fence paused writes and reads.
@@ -105,6 +117,9 @@ pub fn seconds(ms: u64) -> String {
     humantime::format_duration(Duration::from_secs(ms.div_ceil(1_000))).to_string()
 }
 
-pub fn rate(bytes_per_second: u64) -> String {
-    if bytes_per_second == 0 { "no limit".to_owned() } else { format!("{}/s", ByteSize(bytes_per_second)) }
+pub fn rate_limit(bytes_per_second: u64) -> String {
+    match bytes_per_second {
+        0 => "no rate limit".to_owned(),
+        limit => format!("rate limit {}/s", ByteSize(limit)),
+    }
 }

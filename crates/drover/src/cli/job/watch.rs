@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drover_client::{Client, JobId, JobPhase, SplitJob, SplitJobProgress, SplitJobStatus};
 use indicatif::ProgressBar;
 
-use super::text::{details, excess_line, headline, line};
+use super::text::{details, excess_line, headline, is_past_cutover, line};
 use super::{Printer, json};
 use crate::cli::{Exit, Output, notice, progress, retry};
 
@@ -128,10 +128,11 @@ fn draw(bar: &ProgressBar, status: &SplitJobStatus) {
     let progress = status.progress.as_ref();
     let nothing = SplitJobProgress::default();
     let known = progress.unwrap_or(&nothing);
-    bar.set_length(known.bytes_total.max(known.bytes_copied));
-    bar.set_position(known.bytes_copied);
+    let total = known.bytes_total.max(known.bytes_copied);
+    bar.set_length(total);
+    bar.set_position(if is_past_cutover(status) { total } else { known.bytes_copied });
     bar.set_prefix(status.job.as_ref().map(headline).unwrap_or_default());
-    let message = progress.map(|progress| details(progress).join(", ")).unwrap_or_default();
+    let message = details(status).join(", ");
     bar.set_message(drover_types::escape_controls(&message, &[]).into_owned());
     bar.tick();
 }
