@@ -5,6 +5,7 @@ use drover_report::json::without_nulls;
 use serde_json::{Value, json};
 
 use super::exit::is_usage_error;
+use super::interrupt::InterruptedBetweenWrites;
 use super::settle::Unsettled;
 use super::{Exit, Global, Notation, Output, Settle, notice};
 
@@ -67,10 +68,13 @@ pub fn print_failure(syntax: Syntax<'_>, output: &mut Output, error: &anyhow::Er
 
 /// Formats an error with its causes. Skips any cause that an outer message already includes.
 pub fn format_error(error: &anyhow::Error) -> String {
-    error.chain().fold(String::new(), |text, cause| match cause.to_string() {
-        cause if text.is_empty() => cause,
-        cause if text.contains(&cause) => text,
-        cause => format!("{text}: {cause}"),
+    let last = error.chain().position(|cause| cause.is::<InterruptedBetweenWrites>());
+    error.chain().take(last.map_or(usize::MAX, |last| last + 1)).fold(String::new(), |text, cause| {
+        match cause.to_string() {
+            cause if text.is_empty() => cause,
+            cause if text.contains(&cause) => text,
+            cause => format!("{text}: {cause}"),
+        }
     })
 }
 
@@ -154,6 +158,21 @@ mod tests {
 
     fn shown(error: &anyhow::Error) -> Value {
         failure_json(Syntax::Cli(&["n:1".to_owned(), "n:2".to_owned()], "", ""), error, exit_for(error))
+    }
+
+    #[test]
+    fn an_interruption_between_writes_names_a_timeout_only_in_its_fields() {
+        let error = anyhow::Error::from(InterruptedBetweenWrites::default()).context("stopped");
+        let expect = json!({
+            "error": {
+                "reason": "TIMEOUT_INDEFINITE",
+                "certainty": "unknown",
+                "retry": "now",
+                "message": "stopped: interrupted; no write is in flight",
+            },
+            "exit_code": 3,
+        });
+        assert_eq!(shown(&error), expect);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use signal_hook::flag::register_conditional_default;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Settle;
+use super::settle::Unsettled;
 
 /// The error for an interrupted request that may have been sent.
 pub fn interrupted_error() -> Error {
@@ -20,6 +21,18 @@ pub fn interrupted_error() -> Error {
         Reason::TimeoutIndefinite,
         "interrupted before the response arrived; it may have happened or may still happen",
     )
+}
+
+/// A signal stopped a bulk operation between its writes. Scripts see an unknown outcome, as for any interrupted change.
+/// The text omits that cause, because no request has timed out.
+#[derive(Debug, thiserror::Error)]
+#[error("interrupted; no write is in flight")]
+pub struct InterruptedBetweenWrites(#[source] Unsettled);
+
+impl Default for InterruptedBetweenWrites {
+    fn default() -> Self {
+        Self(Unsettled { error: Error::unknown(Reason::TimeoutIndefinite, "interrupted"), settle: Settle::Again })
+    }
 }
 
 /// A read was interrupted.

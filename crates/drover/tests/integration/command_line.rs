@@ -272,7 +272,8 @@ fn other_interrupted_changes_print_advice() {
         assert!(err(&lost).contains("interrupted before the response arrived"), "{line:?}: {}", err(&lost));
         assert!(err(&lost).lines().last().unwrap().starts_with(advice), "{line:?}: {}", err(&lost));
         if line[0] == "load" {
-            assert!(err(&lost).contains("1 rows were written before the load stopped; run it again"), "{}", err(&lost));
+            assert!(err(&lost).contains("1 rows were written before the load stopped ("), "{}", err(&lost));
+            assert_eq!(err(&lost).matches(" again").count(), 1, "{}", err(&lost));
         }
     }
 }
@@ -286,9 +287,19 @@ fn a_large_file_is_written_in_key_order_and_an_interrupted_load_says_how_far_it_
     rows.insert(8, format!("{SILENT}\tv\n"));
     std::fs::write(&path, rows.concat()).unwrap();
     let (_, lost) = signalled(&["load", path.to_str().unwrap(), "--timeout", "60s"], b"", Signal::INT);
-    let report = "32 rows were written before the load stopped; run it again (the load is complete before line 9; the \
+    let report = "32 rows were written before the load stopped (the load is complete before line 9; the \
                   keys up to k31 are complete; 1 more rows may have been written)";
     assert!(code(&lost) == 3 && err(&lost).contains(report), "{}", err(&lost));
+}
+
+#[test]
+fn a_load_that_is_interrupted_within_its_first_table_file_reports_a_key() {
+    let temp = tempfile::tempdir().unwrap();
+    let path = temp.path().join("rows.tsv");
+    let rows: String = (0..9).rev().map(|row| format!("k{row}\t{}\n", "v".repeat(1 << 20))).collect();
+    std::fs::write(&path, format!("{SILENT}\tv\n{rows}")).unwrap();
+    let (_, lost) = signalled(&["load", path.to_str().unwrap(), "--timeout", "60s"], b"", Signal::INT);
+    assert!(code(&lost) == 3 && err(&lost).contains("the keys up to k"), "{}", err(&lost));
 }
 
 #[test]

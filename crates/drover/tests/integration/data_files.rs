@@ -110,8 +110,10 @@ fn a_large_unsorted_file_has_the_results_and_messages_of_a_pipe() {
 
     std::fs::write(&path, text).unwrap();
     let sorted = sh(server, &format!("drover load {file}"));
-    assert_eq!(sorted.1, "150 of 152 rows written, 1 malformed, 1 skipped (lock)\n", "{}", sorted.2);
-    assert_eq!(sorted, sh(Memory::start(), &format!("cat {file} | drover load - --format csv")));
+    let summary = "150 of 152 rows written, 1 malformed, 1 skipped (lock)";
+    assert_eq!(sorted.1, format!("{summary}; used transactions\n"), "{}", sorted.2);
+    let piped = sh(Memory::start(), &format!("cat {file} | drover load - --format csv"));
+    assert_eq!(piped, (sorted.0, format!("{summary}\n"), sorted.2));
     let verified = sh(server, &format!("drover load {file} --verify"));
     assert_eq!(verified.1, "140 keys compared: 0 missing, 0 different; 1 malformed lines\n");
 }
@@ -127,7 +129,8 @@ fn a_file_that_exceeds_the_memory_loads_with_and_without_a_temporary_directory()
     for (directory, warns) in [(".", false), ("missing", true)] {
         let server = Memory::start();
         let (code, out, err) = sh(server, &format!("export TMPDIR={directory}; drover load {file} && ls -A"));
-        assert_eq!((code, &*out), (0, "72 of 72 rows written, 0 malformed\n"), "{err}");
+        let method = if warns { "" } else { "; used transactions" };
+        assert_eq!((code, out), (0, format!("72 of 72 rows written, 0 malformed{method}\n")), "{err}");
         assert_eq!(err.contains("cannot sort the file in \"missing\""), warns, "{err}");
         assert_eq!(err.is_empty(), !warns, "{err}");
         assert_eq!(sh(server, &format!("drover load {file} --verify")).0, 0);

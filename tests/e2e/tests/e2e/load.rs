@@ -125,7 +125,8 @@ async fn a_large_unsorted_file_keeps_expiries_and_locks_and_a_refusal_names_its_
     let text: String = rows.map(|row| row.to_string() + "\n").collect();
     std::fs::write(&path, &text).unwrap();
     let loaded = cli.run(&load).await;
-    assert_eq!(loaded.out, "142 of 143 rows written, 0 malformed, 1 skipped (lock)\n", "{}", loaded.err);
+    let summary = "142 of 143 rows written, 0 malformed, 1 skipped (lock); used transactions\n";
+    assert_eq!(loaded.out, summary, "{}", loaded.err);
     assert!(loaded.code == 0 && loaded.err.contains("1 row(s) had already expired"), "{}", loaded.err);
     assert_eq!(client.holder("held").await.unwrap().map(|holder| holder.token), Some(guard.token()));
     assert_eq!(cli.text("kv scan --keys-only").await, "a\nheld\nsession\nz\n");

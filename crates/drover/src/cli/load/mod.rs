@@ -53,10 +53,11 @@ pub async fn run(global: &Global, args: Args, output: &mut Output) -> anyhow::Re
     check_not_attached(&client).await?;
     let parallel = usize::from(args.parallel);
     let input = order::prepare(source, parallel).context("nothing was written")?;
-    let counts = write::run(&client, input, parallel, global.notation()).await?;
+    let write::Loaded { counts, method } = write::run(&client, input, parallel, global.notation()).await?;
     let Counts { rows, malformed, locks } = counts;
     let written = counts.written();
-    let text = format!("{written} of {rows} rows written, {}", counts.skipped());
+    let method = method.map(|method| format!("; {method}")).unwrap_or_default();
+    let text = format!("{written} of {rows} rows written, {}{method}", counts.skipped());
     global.print(output, &text, json!({ "rows": rows, "written": written, "malformed": malformed, "locks": locks }))?;
     Ok(if malformed == 0 { Exit::Done } else { Exit::Local })
 }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use drover_client::{Client, Error, Reason, Timestamp};
+use drover_client::{Client, Error, Timestamp};
 use drover_records::Put;
 
 use crate::cli::Settle;
-use crate::cli::interrupt::interrupted_error;
+use crate::cli::interrupt::{InterruptedBetweenWrites, interrupted_error};
 
 /// How long a delayed commit can still apply: the default of `txn.max_age_ms`.
 const TXN_MAX_AGE: Duration = Duration::from_secs(300);
@@ -15,6 +15,8 @@ const TXN_MAX_AGE: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub struct Progress {
     pub written: u64,
+    /// The written rows that travelled in table files.
+    pub ingested: u64,
     /// The written rows whose expiry had passed.
     pub expired: u64,
     /// Skipped, because their keys hold locks.
@@ -58,8 +60,24 @@ impl Progress {
         }
         let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join("; ")) };
         let is_denied = self.failures.iter().any(|(_, error)| error.is_denial());
-        let first = if is_denied { "correct the input or the user's access, and " } else { "" };
-        format!("{} rows were written before the load stopped; {first}run it again{details}", self.written)
+        let advice = if is_denied {
+            "; correct the input or the user's access, and run it again"
+        } else if self.unknown == 0 && !self.failures.is_empty() {
+            "; run it again"
+        } else {
+            // An interruption or an unknown outcome has its own line of advice.
+            ""
+        };
+        format!("{} rows were written before the load stopped{advice}{details}", self.written)
+    }
+
+    /// Says how the rows were written, which explains the speed of a large load.
+    pub fn method(&self) -> String {
+        match self.ingested {
+            0 => "used transactions".to_owned(),
+            rows if rows == self.written => "used table files".to_owned(),
+            rows => format!("used table files for {rows} rows, and transactions for the rest"),
+        }
     }
 
     /// Why the load stopped. A refusal never hides an unknown outcome.
@@ -69,9 +87,19 @@ impl Progress {
         match failures.min_by_key(|(line, _)| *line) {
             Some((line, error)) => settle.add_to(error).context(format!("line {line}")),
             None if self.unknown > 0 => settle.add_to(interrupted_error()),
-            None => {
-                Settle::Again.add_to(Error::unknown(Reason::TimeoutIndefinite, "interrupted; no write is in flight"))
-            }
+            None => InterruptedBetweenWrites::default().into(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_method_names_table_files_transactions_or_both() {
+        let method = |ingested| Progress { written: 5, ingested, ..Progress::default() }.method();
+        let both = "used table files for 3 rows, and transactions for the rest";
+        assert_eq!([0, 5, 3].map(method), ["used transactions", "used table files", both]);
     }
 }

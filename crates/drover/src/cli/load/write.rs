@@ -40,14 +40,24 @@ const ROUTES_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a signal waits for the responses in flight, which make the report exact.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A complete load.
+pub struct Loaded {
+    pub counts: Counts,
+    /// How the rows were written, if table files were possible.
+    pub method: Option<String>,
+}
+
 /// Writes every valid row of the input. A report shows a key in `notation`.
-pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notation) -> anyhow::Result<Counts> {
+pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notation) -> anyhow::Result<Loaded> {
     let (in_flight, mut signals) = InFlight::listen()?;
+    let is_sorted = matches!(input, Input::KeyOrder(..));
+    let is_pipe = matches!(&input, Input::FileOrder(source) if source.size().is_none());
     let Reading { queue, thread, bar } = Reading::start(input);
     let writer = Writer {
         client,
         parallel,
         notation,
+        is_pipe,
         ingester: Ingester::default(),
         turn: Mutex::new(()),
         window: RefCell::new(WriteWindow::new(parallel)),
@@ -55,10 +65,12 @@ pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notat
         routes_due: Cell::new(Instant::now()),
         progress: RefCell::default(),
         stopping: Cell::new(false),
+        has_gap: Cell::new(false),
+        complete_files: Cell::new(0),
         may_read: Cell::new(true),
     };
     in_flight.set();
-    writer.write_until_signal(queue, &mut signals).await;
+    let is_complete = writer.write_until_signal(queue, &mut signals).await;
     in_flight.clear();
     bar.finish_and_clear();
     let progress = writer.progress.take();
@@ -73,8 +85,9 @@ pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notat
         notice("warning: the user may not read all of the keys, so the load could not check that none holds a lock");
     }
     let report = progress.report();
+    let method = is_sorted.then(|| progress.method());
     let Progress { written, locked, .. } = progress;
-    if writer.stopping.get() {
+    if !is_complete {
         return Err(progress.into_error(client).context(report));
     }
     let report = format!("{written} rows were written before the load stopped; correct the input and run it again");
@@ -86,13 +99,14 @@ pub async fn run(client: &Client, input: Input, parallel: usize, notation: Notat
         counts.rows,
         counts.skipped()
     );
-    Ok(counts)
+    Ok(Loaded { counts, method })
 }
 
 struct Writer<'a> {
     client: &'a Client,
     parallel: usize,
     notation: Notation,
+    is_pipe: bool,
     ingester: Ingester,
     /// Only one file at a time runs rounds, because each round fills the window.
     turn: Mutex<()>,
@@ -102,6 +116,10 @@ struct Writer<'a> {
     progress: RefCell<Progress>,
     /// Set by a failure or a signal. No further request is sent.
     stopping: Cell<bool>,
+    /// Set once a row has failed or was left out. After a signal, the requests in flight may still leave no gap.
+    has_gap: Cell<bool>,
+    /// How many files, from the first on, are completely written.
+    complete_files: Cell<usize>,
     /// False once a read has been denied. The node logs each denial, so no further read is sent.
     may_read: Cell<bool>,
 }
@@ -123,15 +141,28 @@ enum Earlier {
 }
 
 impl Writer<'_> {
-    async fn write_until_signal(&self, queue: Queue, signals: &mut Interrupts) {
+    /// Returns whether the whole input is written.
+    async fn write_until_signal(&self, queue: Queue, signals: &mut Interrupts) -> bool {
         let mut writing = pin!(self.write(queue));
-        if signals.run_cancellable(&mut writing).await.is_none() {
-            self.stopping.set(true);
-            if self.progress.borrow().unknown > 0 {
-                // Rows without a response after the timeout or a second signal stay unknown.
-                let _ = signals.run_cancellable(tokio::time::timeout(DRAIN_TIMEOUT, writing)).await;
-            }
+        if signals.run_cancellable(&mut writing).await.is_some() {
+            return !self.has_gap.get();
         }
+        self.stopping.set(true);
+        if self.is_pipe && self.progress.borrow().unknown == 0 {
+            return false;
+        }
+        // Rows without a response after the timeout or a second signal stay unknown.
+        let drained = signals.run_cancellable(tokio::time::timeout(DRAIN_TIMEOUT, writing)).await;
+        // Ctrl-C also ends the program that feeds a pipe, so the end of a pipe may not be the end of the data.
+        matches!(drained, Some(Ok(()))) && !self.is_pipe && !self.has_gap.get()
+    }
+
+    /// Whether to write the next rows. If not, they are a gap.
+    fn admit_rows(&self) -> bool {
+        if self.stopping.get() {
+            self.has_gap.set(true);
+        }
+        !self.stopping.get()
     }
 
     async fn write(&self, queue: Queue) {
@@ -145,26 +176,35 @@ impl Writer<'_> {
         let limit = if self.parallel == 1 { 1 } else { ROUND_ROWS };
         while let Some(rows) = queue.take(limit).await {
             self.progress.borrow_mut().complete_before_line = Some(rows[0].line);
-            self.write_round(last_rows(rows), Earlier::Unwritten).await;
-            if self.stopping.get() {
+            if !self.admit_rows() {
                 return;
             }
-            self.progress.borrow_mut().complete_before_line = None;
+            let last_line = rows.last().map(|row| row.line);
+            self.write_round(last_rows(rows), Earlier::Unwritten).await;
+            if self.has_gap.get() {
+                return;
+            }
+            // In JSON, further rows may follow on the same line.
+            self.progress.borrow_mut().complete_before_line = last_line;
+            if self.is_pipe && self.stopping.get() {
+                return;
+            }
         }
     }
 
     async fn write_in_key_order(&self, mut files: mpsc::Receiver<File>, bar: &ProgressBar) {
-        let files = stream::poll_fn(|context| files.poll_recv(context)).take_while(|_| ready(!self.stopping.get()));
-        let writes = files.map(|file| async move {
+        let files = stream::poll_fn(|context| files.poll_recv(context)).take_while(|_| ready(self.admit_rows()));
+        let writes = files.enumerate().map(|(index, file)| async move {
             let last_key = file.rows.last_key().map(|key| self.notation.abbreviate(key));
             let complete_before_line = file.complete_before_line;
-            self.write_file(file).await;
-            (last_key, complete_before_line)
+            let is_complete = self.write_file(index, file).await;
+            (index, is_complete, last_key, complete_before_line)
         });
         let mut written = pin!(writes.buffered(Ingester::FILES_AT_ONCE.min(self.parallel)));
         // After a failure, the files in flight are still awaited, so that the report counts their rows.
-        while let Some((last_key, complete_before_line)) = written.next().await {
-            if !self.stopping.get() {
+        while let Some((index, is_complete, last_key, complete_before_line)) = written.next().await {
+            if is_complete && self.complete_files.get() == index {
+                self.complete_files.set(index + 1);
                 let mut progress = self.progress.borrow_mut();
                 progress.complete_before_line = complete_before_line;
                 progress.complete_up_to_key = last_key;
@@ -173,24 +213,30 @@ impl Writer<'_> {
         }
     }
 
-    /// Afterwards `progress` accounts for all rows of the file, unless `stopping` is set.
-    async fn write_file(&self, file: File) {
+    /// Returns whether all rows of the file are known to be written. `index` counts the earlier files.
+    async fn write_file(&self, index: usize, file: File) -> bool {
         let File { rows, origins, has_expiries, .. } = file;
         // Asking for the turn before the offer has ended keeps the turns in key order.
         let (_turn, remaining) = join(self.turn.lock(), self.offer(rows, &origins, has_expiries)).await;
+        let is_ingested = remaining.is_empty();
         for Remaining { rows, origins, unknown } in remaining {
             let earlier = if unknown.is_some() { Earlier::MaybeIngested } else { Earlier::Unwritten };
             for round in chunks_within(unpack(rows, origins), ROUND_ROWS, ROUND_BYTES, Put::bytes) {
-                if self.stopping.get() {
+                if !self.admit_rows() {
                     break;
                 }
+                let last_key = round.last().map(|put| self.notation.abbreviate(&put.key));
                 self.write_round(round, earlier).await;
+                if !self.has_gap.get() && self.complete_files.get() == index {
+                    self.progress.borrow_mut().complete_up_to_key = last_key;
+                }
             }
             let mut progress = self.progress.borrow_mut();
             if self.stopping.get() && progress.unknown > 0 {
                 progress.failures.extend(origins.iter().map(|origin| origin.line).min().zip(unknown));
             }
         }
+        is_ingested || !self.has_gap.get()
     }
 
     /// Offers rows as a table file, counts those that are ingested, and returns the others.
@@ -208,6 +254,7 @@ impl Writer<'_> {
                 IngestOutcome::Ingested { commit_ts } => {
                     progress.unknown -= count;
                     progress.written += count;
+                    progress.ingested += count;
                     if has_expiries {
                         let expiries = rows.iter().filter_map(|row| row.expire_at);
                         progress.expired += expiries.filter(|at| *at <= commit_ts).count() as u64;
@@ -247,7 +294,7 @@ impl Writer<'_> {
     /// Writes a batch. Returns its rows if the cluster refuses them together: a single row is retried after a conflict,
     /// is within the transaction limits, and its error identifies the line.
     async fn send(&self, batch: Vec<Put>, earlier: Earlier) -> Vec<Put> {
-        if self.stopping.get() {
+        if !self.admit_rows() {
             return Vec::new();
         }
         let rows: u64 = batch.iter().map(|put| put.rows).sum();
@@ -267,6 +314,7 @@ impl Writer<'_> {
             Err(error) => {
                 progress.failures.extend(batch.iter().map(|put| put.line).min().map(|line| (line, error)));
                 self.stopping.set(true);
+                self.has_gap.set(true);
             }
         }
         Vec::new()
